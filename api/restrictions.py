@@ -1,7 +1,12 @@
 """Restrictions of a single listener, as a handler in front of the core.
 
+A node's listeners share one core, but each `listener` block of the configuration can allow less than the node does.
+`conclave/server/sockets.py` turns these keys of a block into `Rules`:
+
 * `metrics_only`: serves only sys/metrics; `disallow_metrics`: serves everything else
-* `disable_unauthed_…_endpoints`: requires a token for ceremonies, on nodes where another listener does not
+* `disable_replication_status_endpoints`: hides the status of replication
+* `disable_unauthed_…_endpoints`: requires a token to rekey or to generate a root token. If any listener allows these with
+  key shares alone, the whole node does. So each other listener must *close* those paths, which makes them need a token.
 * `redact_…`: names the fields that `system/lifecycle/routes/redaction.py` hides
 * `max_request_duration`: the deadline of calls to external systems, unless it is the default
 

@@ -1,5 +1,14 @@
 """Reads the events of a subscription as server-sent events, and reconnects with its cursor.
 
+A stream consists of *frames*: blocks of lines such as `id: …` and `data: …`, each ended by an empty line. The last id is the
+*cursor*. A new connection sends it, so that the server continues after that frame. There are three layers:
+
+    FrameReader     bytes → frames
+    EventReader     the frames of a connection → `Change`s; it keeps the cursor
+    Subscription    connects, and connects again after a temporary failure
+
+The last two yield None when a connection is established, so that a caller learns of that before any event arrives.
+
 Source: the HTML standard, "Server-sent events".
 """
 
@@ -33,7 +42,13 @@ class Frame(NamedTuple):
 
 
 class Change(NamedTuple):
-    """An event. `name` is its path, with `+` for the route within a mount (`secret/+/a`); `text` is its JSON in one line."""
+    """An event.
+
+    Attributes:
+        name: its path, with `+` for the route within a mount. So `secret/data/a` and `secret/metadata/a` both have the
+            name `secret/+/a`.
+        text: its JSON in one line.
+    """
 
     type: str
     name: str
@@ -78,11 +93,14 @@ class EventReader:
 
     def __init__(self, cursor: str = "") -> None:
         self.cursor = cursor
-        self.frame_count = 0
+        self.frame_count = 0  # of all connections, including frames without an event
         self._stream: Exchange | None = None
 
     def read(self, stream: Exchange, is_wanted: Callable[[], bool]) -> Iterator[Change | None]:
-        """Yield None at the start, then each event. `is_wanted` is asked once, when `interrupt` can no longer be missed.
+        """Yield None at the start, then each event.
+
+        Another thread may have called `interrupt` before this reader knew the stream, which had no effect. So `is_wanted`
+        is called once after the stream is known, and nothing is yielded if it returns false.
 
         Raises:
             NoResponse: the connection has ended.
@@ -151,7 +169,7 @@ class Subscription:
         failures = 0
         while not self._closed.is_set():
             query = {name: value for name, value in (self._query | {"cursor": self._reader.cursor}).items() if value}
-            frame_count = self._reader.frame_count
+            frames_before = self._reader.frame_count
             try:
                 stream = self._client.feed(self._path, query)
                 self.warnings = warnings_of(stream)
@@ -163,7 +181,8 @@ class Subscription:
                 if not has_ever_worked or not _is_temporary(error):
                     raise
                 self._on_failure(error)
-            failures = 1 if self._reader.frame_count > frame_count else failures + 1
+            has_received = self._reader.frame_count > frames_before
+            failures = 1 if has_received else failures + 1  # A connection that has worked restarts the back-off.
             self._closed.wait(backoff_seconds(failures, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX))
 
     def close(self) -> None:
@@ -194,8 +213,10 @@ def _change(frame: Frame) -> Change:
         metadata = data["event"]["metadata"]
         name = metadata["path"]
         mount = (data.get("plugin_info") or {}).get("mount_path", "")
+        # Version 1 of the key/value engine has no route such as `data/` between the mount and a secret's path.
         if name.startswith(mount) and not event_type.startswith("kv-v1/") and mount:
-            name = f"{mount}+/{name.removeprefix(mount).partition('/')[2]}"
+            _route, _, rest = name.removeprefix(mount).partition("/")
+            name = f"{mount}+/{rest}"
         return Change(event_type, name, metadata, frame.data)
     except AttributeError, KeyError, TypeError:
         raise ServerError("the server has sent an event in an unknown format") from None

@@ -28,14 +28,16 @@ class Scope:
         self.is_open = True
         self._tasks: set[asyncio.Task[Any]] = set()
         self._cleanups: dict[object, Callable[[], object]] = {}
-        self._cancelled: set[asyncio.Task[Any]] = set()  # and not finished; shared with all inner scopes
+        # The tasks that were cancelled, but have not finished yet. All inner scopes share this set.
+        self._cancelled: set[asyncio.Task[Any]] = set()
 
     def child(self, name: str = "") -> Scope:
         """Open an inner scope, which ends with this one at the latest."""
         inner = Scope(name or self.name)
         inner._cancelled = self._cancelled
         # This scope ends the inner one. If the inner one ends first, it withdraws that cleanup, so that none pile up.
-        inner.defer(self.defer(inner.end))
+        withdraw = self.defer(inner.end)
+        inner.defer(withdraw)
         return inner
 
     def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -69,13 +71,14 @@ class Scope:
         self.is_open = False
         self.cancel_tasks()
         while self._cleanups:
+            _, cleanup = self._cleanups.popitem()
             try:
-                self._cleanups.popitem()[1]()
+                cleanup()
             except Exception:  # A later cleanup may drop keys, so it must run.
                 log.exception("a cleanup failed", extra={"work": self.name})
 
     def cancel_tasks(self) -> None:
-        """Cancel the present tasks of this scope itself."""
+        """Cancel the present tasks of this scope, but not those of inner scopes. This does not end the scope."""
         for task in self._tasks - self._cancelled:
             task.cancel()
             self._cancelled.add(task)

@@ -1,13 +1,14 @@
 """The contexts of an import: that of the whole run, of each namespace, and of each mount.
 
-The core's own importers also use what the SDK's `ImportContext` hides, through `core_import`.
-
 An import converts the records of a snapshot of Vault or OpenBao (the *source*), and writes them to a temporary copy of the
 state (the *scratch* state). Importers wrap each object, such as a role, in an *item*: a `with` block with a savepoint. If
 the object cannot be converted, the block undoes its writes, puts it into the report as skipped, and swallows the error.
 
 An importer could also lose a setting without an error. So a mount's object is *read back* through its API path, and
 compared with the source's record. Differences go into the report, too.
+
+An engine's importer sees a `MountImport` only as the SDK's `ImportContext`. The core's own importers get the rest of it
+through `core_import`.
 """
 
 import threading
@@ -109,10 +110,11 @@ class Item:
         run = self._run
         run.open_items -= 1
         if error is None:
-            self._account()
+            self._report_success()
         elif explanation := _explained(error, self._records):
             run.scratch.roll_back(self._savepoint)
             reason, remedy = explanation
+            # A configuration has no kind, and a path such as "auth/ldap/config" or "aws/config/root".
             if not self._kind and "config" in self._path.split("/")[-2:]:
                 reason += "; none of the settings at this path applies"
             run.report.skip(self._path, reason, remedy)
@@ -123,7 +125,8 @@ class Item:
             run.scratch.settle()
         return True
 
-    def _account(self) -> None:
+    def _report_success(self) -> None:
+        """Count the object, and report the fields that its importer has not read. Read it back if a request can name it."""
         report = self._run.report
         if self._kind:
             report.counts[self._kind] += 1
@@ -145,7 +148,8 @@ def _explained(error: BaseException, records: Sequence[Record]) -> tuple[str, st
     if isinstance(error, (RequestError, LimitExceeded)):
         message = "; ".join(map(str, error.args))
         for record in records:
-            with suppress(ValueError):  # It has not been decoded, so it is not quoted.
+            # The message may quote a secret from the record, unless the record cannot even be decoded.
+            with suppress(ValueError):
                 message = without_values(message, record.fields)
         return f"Conclave rejects it: {message}", RECREATE
     if isinstance(error, _UNEXPECTED_FORM):
@@ -192,6 +196,8 @@ class MountImport(RequestContext, ImportContext):
     ) -> None:
         view = namespace.view
         info = mount.info(view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
+        # Importers use a request's context, although there is no request. So this makes up a write to the mount's own
+        # path, without a route and without a token.
         plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
         request = Request("", Operation.UPDATE, mount.path, namespace=namespace.path)
         super().__init__(plan, request, view, None, namespace.run.runtime)
@@ -199,7 +205,7 @@ class MountImport(RequestContext, ImportContext):
         self.run = namespace.run
         self.record = mount
         self.importer = importer
-        self._entry = entry
+        self._entry = entry  # the mount's entry in the source's mount table
         self._source = namespace.source.below(f"{'auth' if mount.is_auth else 'logical'}/{entry['uuid']}/")
         self._prefix = namespace.path + mount.path
         self._differing: list[tuple[str, tuple[Record, ...]]] = []
@@ -221,15 +227,21 @@ class MountImport(RequestContext, ImportContext):
 
     @override
     def item(self, path: str, kind: str = "", *records: Record) -> Item:
-        is_readable = (kind or records) and self.record.engine_key != "cubbyhole"  # Only its token can read that.
+        # A cubbyhole cannot be read back, because only its own token can read it.
+        is_readable = (kind or records) and self.record.engine_key != "cubbyhole"
         read_back = partial(self._read_back, path, records) if is_readable else None
         return Item(self.run, self._prefix + path, kind, records, read_back)
 
     def _read_back(self, path: str, records: tuple[Record, ...]) -> None:
-        """Remember an object that differs; later records of the mount may still complete it."""
+        """Read an imported object, and remember it if it differs from its records.
+
+        The difference is not reported yet, because later records of the mount may still complete the object.
+        """
         read = InnerRead(self.view, self.runtime, self.record, path)
         if may_force_batch(self.record) and has_unusable_limit(self.record, read.data() or {}):
-            self.note(path, *UNUSABLE_LIMIT.split("; "))
+            # The object limits the uses of its tokens, but the mount issues batch tokens, which cannot count uses.
+            reason, _, remedy = UNUSABLE_LIMIT.partition("; ")
+            self.note(path, reason, remedy)
         if changed_settings(read, records) != []:  # None, for a failed read, also counts as a difference.
             self._differing.append((path, records))
             if len(self._differing) >= FINDINGS_MAX:

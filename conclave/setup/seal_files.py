@@ -1,4 +1,11 @@
-"""A new node's `seal` block: from the operator's file, or from the cluster's settings."""
+"""A new node's `seal` block: from the operator's file, or from the cluster's settings.
+
+The functions return the files that `conclave setup` writes to the directory of the configuration (`Machine.config`): one with
+the block, and copies of public certificates that the block names.
+
+The server may run as a service. So relative paths in the block are made absolute, and no path may lead into a *hidden*
+directory, such as /home or /tmp, which the service cannot see (`Machine.hidden`).
+"""
 
 import json
 import re
@@ -27,18 +34,22 @@ def of_file(machine: Machine, source: Path) -> list[File]:
         blocks = body.blocks("seal", source=str(source))
         if len(blocks) != 1:
             raise CommandError(f'{source} must have exactly one block like seal "transit" {{ … }}')
+        # Check the settings now, if that is possible. A pipe cannot be read twice, `SEALS` has only the built-in types,
+        # and a customized service may get variables that this process lacks.
         if source.is_file() and blocks[0].labels[0] in SEALS and not machine.is_customized():
             load_seal_blocks(source, machine.environment)
     except (hcl.HclError, ConfigError) as error:
         raise CommandError(str(error)) from error
     if source.parent.resolve() == machine.config and source.suffix in FILE_SUFFIXES:  # the server reads it anyway
         return [File(machine.config / source.name, content, is_secret=True)]
-    settings = blocks[0].value.plain()
-    authority = settings.get("tls_ca_cert")
-    is_copied = authority and _is_hidden(machine, Path(authority).absolute())
-    return _files(
-        machine, blocks[0].labels[0], settings, {"tls_ca_cert": read_file(Path(authority))} if is_copied else {}
-    )
+    seal = blocks[0]
+    settings = seal.value.plain()
+    public: dict[str, bytes] = {}
+    ca_path = settings.get("tls_ca_cert")
+    # A CA's certificate is no secret, so a hidden one can be copied.
+    if ca_path and _is_hidden(machine, Path(ca_path).absolute()):
+        public["tls_ca_cert"] = read_file(Path(ca_path))
+    return _files(machine, kind=seal.labels[0], settings=settings, public=public)
 
 
 def of_cluster(machine: Machine, admission: Admission, secrets: Mapping[str, str]) -> list[File]:
@@ -48,6 +59,8 @@ def of_cluster(machine: Machine, admission: Admission, secrets: Mapping[str, str
 
 
 def _files(machine: Machine, kind: str, settings: Mapping[str, object], public: Mapping[str, bytes]) -> list[File]:
+    """Return the file with the block, and a file for each setting in `public`, which has the content of those files."""
+    # The names of settings become part of the block's text and of file names.
     if not all(re.fullmatch(r"[\w-]+", key) for key in (*settings, *public)):
         raise CommandError("A setting of the seal has an invalid name.")
     copies = {key: File(machine.config / f"seal-{key}.pem", content) for key, content in public.items()}
@@ -58,7 +71,7 @@ def _files(machine: Machine, kind: str, settings: Mapping[str, object], public: 
 
 def _for_server(machine: Machine, key: str, value: object) -> object:
     """Make a path absolute. Its file is not copied, because a key may be kept off the data's disk on purpose."""
-    if not isinstance(value, str) or not value or value.startswith(("{", "env://")):
+    if not isinstance(value, str) or not value or value.startswith(("{", "env://")):  # JSON and variables are no paths.
         return value
     prefix = "file://" if value.startswith("file://") else ""
     if not prefix and key not in _PATH_KEYS:

@@ -2,6 +2,10 @@
 
 A *fault* makes the cluster's state "faulty". A *notice* does not: it is only advice, or a restart may explain it. Each
 `Check` is a row of the table in `cluster/checks.py`, which also has the command that helps.
+
+The input is a `Status` (`facts.py`), with the facts that one node has given. Among them are *conditions*: the checks that
+fail on a node, as that node reports them itself. The output is a list of `Problem`s (`problems.py`). `can_wait` turns a
+problem into a notice. `step` replaces the command from the table: None keeps that command, and "" offers none.
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,14 +21,15 @@ from conclave.status.problems import Problem
 GRACE_SECONDS: Final = 30
 """A restart may keep a member unreachable, sealed or lagging for this long."""
 ARCHIVE_AGE_SECONDS_MAX: Final = 25 * 3600
-"""As in the alert rule."""
+"""An archive with nothing newer is reported, as in the alert rule for archives."""
 SNAPSHOT_AGE_SECONDS_MAX: Final = 7 * 86_400
 """Without a schedule, an older snapshot is reported."""
 SNAPSHOT_DELAY_SECONDS_MAX: Final = 3600
 """With a schedule, a snapshot is reported when its successor is this late."""
 LAG_SECONDS_MAX: Final = 120
-"""Even an idle primary writes several segments in this time."""
+"""A secondary that lags more is reported. Even an idle primary writes several segments to its archive in this time."""
 TOLERANT_VOTERS: Final = 3
+"""The fewest voters that tolerate a failure."""
 
 _EFFECTS: Final = {
     Check.STORE: (Check.NO_LEADER, Check.LEADER_CONNECTION, Check.UNINITIALIZED, Check.STORE_COMPACTION),
@@ -43,8 +48,9 @@ _EFFECTS: Final = {
     Check.OWNERSHIP: (Check.ROTATION,),
     Check.SNAPSHOTS: (Check.OLD_SNAPSHOT,),
 }
-"""A fault hides these problems of the same node, and of the cluster."""
+"""Each cause with its effects. A fault hides its effects on the same node, and on the cluster as a whole."""
 _WHILE_STARTING: Final = (Check.STORE.label, Check.LEADER_CONNECTION.label, Check.JOIN.label)
+"""The conditions that are normal for a member that is restarting."""
 _WITHOUT_TOKEN: Final = (Check.BEHIND, Check.OWNERSHIP, Check.REPLICATION, Check.TOKEN)
 """Their commands work without a token."""
 
@@ -86,7 +92,9 @@ def verdict_of(status: Status, now_seconds: float) -> dict[str, Any]:
 
 
 def _completed(problem: Problem, status: Status) -> Problem:
-    # Only unsealing needs the member's own address, which may not get the client's token.
+    """Give a problem the command that helps, and the address for that command."""
+    # Only unsealing is sent to the member's own address. Other commands keep the address that the client has used, because
+    # they send the client's token, which another address may not get.
     if problem.check is Check.SEALED:
         return _with_unsealing(problem, status)
     cause = problem.cause
@@ -94,13 +102,17 @@ def _completed(problem: Problem, status: Status) -> Problem:
         for node in problem.nodes:
             if node in status.failed_devices:
                 cause += f". Failing on {node}: {', '.join(status.failed_devices[node])}"
+    # If this client could not check everything, it is offered only the commands that work without a token.
     needs_token = problem.check not in _WITHOUT_TOKEN
     step = "" if status.unchecked and needs_token else problem.step
     return replace(problem, cause=cause, address=status.address, step=step)
 
 
 def _with_unsealing(problem: Problem, status: Status) -> Problem:
-    """Give a sealed node the command that unseals it from here, or else on its own machine, if shares are enough."""
+    """Give a sealed node the command that unseals it: from here if possible, or else on its own machine.
+
+    There is no command if key shares would not help, as when the key service of an automatic seal fails.
+    """
     member = next((each for each in status.members if each.node_id == problem.node_id), None)
     if member is None:  # The problem is about the node that the client has asked.
         conditions = status.conditions
@@ -117,12 +129,12 @@ def _with_unsealing(problem: Problem, status: Status) -> Problem:
     step = Check.SEALED.command
     if member and "is temporary" in certificate_message:
         cause = f"{cause.rstrip('.')}. Only its own machine trusts its certificate, so unseal it there."
-        step = UNSEAL
+        step = UNSEAL  # This command has no address.
     if "-migrate" in seal_message or is_migrating:
         step += " -migrate"
     elif seal_message or key_service_may_fail:
         step = ""
-    if member and (not member.api_address or "has expired" in certificate_message):
+    if member and (not member.api_address or "has expired" in certificate_message):  # No client could connect.
         step = ""
     return replace(problem, cause=cause, step=step, address=problem.address or status.address)
 
@@ -135,7 +147,9 @@ def _merged(problems: Iterable[Problem]) -> list[Problem]:
     """Combine a condition that several members have for the same reason."""
     merged: dict[object, Problem] = {}
     for each in problems:
-        key = (each.name, each.cause, each.can_wait) if each.nodes and each.check.kind is Kind.NODE else each
+        is_about_member = bool(each.nodes) and each.check.kind is Kind.NODE
+        # Any other problem is its own key, so that only exact duplicates are dropped.
+        key = (each.name, each.cause, each.can_wait) if is_about_member else each
         first = merged.setdefault(key, each)
         if first != each:
             nodes = first.nodes + each.nodes
@@ -156,12 +170,13 @@ def _of_node(status: Status) -> Iterator[Problem]:
         yield Problem(Check.SEALED.label, "This node is sealed", warnings or "It was restarted, or somebody sealed it.")
     elif warnings:
         yield Problem(Check.SEAL.label, "The automatic seal has a problem", warnings)
+    # A missing leader may be just an election. It becomes a fault once the node reports this condition.
     is_lasting = any(each.name == Check.LEADER_CONNECTION.label for each in status.conditions)
     if not status.has_leader and not status.is_sealed:  # A sealed node may need its keys to reach the others.
         remedy = (
             "This node serves no requests until it reaches a majority of the voters. An election takes a moment; if this "
             "lasts, start the stopped nodes, and check the network between them."
-            if status.has_votes
+            if status.has_votes  # true with Raft, and false on an external store
             else "This node serves no requests until an unsealed node can write to the storage."
         )
         yield Problem(Check.NO_LEADER.label, "The cluster has no leader", remedy, can_wait=not is_lasting)
@@ -191,6 +206,7 @@ def _about(member: Member, problem: Problem, *, can_wait: bool) -> Problem:
 
 
 def _may_be_restarting(member: Member, status: Status) -> bool:
+    """Tell whether a member's trouble is known to be recent, while some voter is healthy."""
     is_unknown = member.unhealthy_seconds is None and member.last_contact_ms is None
     is_served = any(voter.state in ("leader", "standby") for voter in status.voters)
     seconds = max(member.unhealthy_seconds or 0, (member.last_contact_ms or 0) / 1000)

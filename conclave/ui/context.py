@@ -1,4 +1,9 @@
-"""Everything that a page or an action uses: the request, the session, the API, and the ways to respond."""
+"""Everything that a page or an action uses: the request, the session, the API, and the ways to respond.
+
+The web interface is rendered on the server. A *page* responds to a GET, and an *action* to the POST of a form. An action
+usually redirects to a page, and passes it a *notice* with its result in a cookie. Each request gets one `PageContext`. Its
+`path` and `form` are set by the code that routes the request, and `load_mounts` fills in the mounts, sidebar and tabs.
+"""
 
 import math
 import re
@@ -32,7 +37,10 @@ _ORIGIN: Final = re.compile(rf"https?://[\w.:\[\]-]{{1,{ORIGIN_CHARACTERS_MAX}}}
 
 
 class ProxiedOrigin(Struct, array_like=True):
-    """The browser's origin for requests whose headers suggest another one. Cookies also reach the host's other ports."""
+    """A cookie with the browser's `actual` origin, where a proxy makes the request's headers suggest an `apparent` one.
+
+    Browsers also send a cookie to the other ports of its host. So it applies only to requests with the same apparent origin.
+    """
 
     apparent: str
     actual: str
@@ -75,6 +83,7 @@ class PageContext:
         self.origin = self._browser_origin(has_tls=caller.has_tls)
         self.cookies.is_secure |= self.origin.startswith("https:")
         self.session = self.cookies.get(session.COOKIE, session.Session)
+        # `home` is the token's own namespace, which can differ from that of the page.
         token, home = (self.session.token, self.session.namespace) if self.session else ("", None)
         self.api = ApiClient(listener, caller, token, self.namespace, home)
         self.mounts = Mounts(self.api)
@@ -134,11 +143,17 @@ class PageContext:
             self.changes_address = self.url(navigation.CHANGES_PATH) + ("&" if self.namespace else "?") + query
 
     def poll(self) -> None:
-        """Have the open page updated without events, which few requesters and approvers may subscribe to."""
+        """Have the open page fetched again from time to time.
+
+        This replaces `follow` on pages about approvals, because few requesters and approvers may subscribe to events.
+        """
         self.is_polled = not self.is_post
 
     def note_dependent(self, name: str, *, exists: bool = True) -> None:
-        """Have the sign-out ask first, because it would revoke these credentials."""
+        """Remember a lease or a child token that signing out would revoke, so that the sign-out asks first.
+
+        With `exists=False`, forget it again.
+        """
         assert self.session is not None, "the page is authenticated"
         session.note_dependent(self.session, self.cookies, name, exists=exists)
 
@@ -166,6 +181,7 @@ class PageContext:
 
     @property
     def csrf_token(self) -> str:
+        """The value for forms. If the browser has no valid CSRF cookie, reading this sets one."""
         token = csrf.token_for(self.cookies.get_text(csrf.COOKIE))
         if token != self.cookies.get_text(csrf.COOKIE):
             self.cookies.set_text(csrf.COOKIE, token)
@@ -211,13 +227,15 @@ class PageContext:
                 texts = texts[0].split(". ", NOTICE_WARNINGS_MAX - 1)
             shown = [_shortened(each) for each in texts][:NOTICE_WARNINGS_MAX]
             self.cookies.set("notice", Notice(_shortened(notice), shown), NOTICE_SECONDS_MAX)
-        if self.request.headers.get("x-requested-with") == "fetch":  # `fetch` would follow, and use up the notice
+        # A script's `fetch` would follow a redirect itself, and that hidden request would use up the notice. So the script
+        # gets only the address.
+        if self.request.headers.get("x-requested-with") == "fetch":
             return Response(status_code=204, headers={"x-location": address})
         return RedirectResponse(address, 303)
 
 
 def _cookie_keys(listener: ListenerContext) -> CookieKeys | None:
-    if listener.update_rules is not None:
+    if listener.update_rules is not None:  # Only a worker has this callback, which fetches the newest rules and keys.
         listener.update_rules()
     return listener.rules.cookie_keys
 

@@ -1,4 +1,9 @@
-"""Who can make a request, and what one person holds. It needs `sys/access`, which Vault and OpenBao do not have."""
+"""`access who` and `access show`: who can make a request, and what one person holds.
+
+Both print the response of a path below `sys/access`, which Vault and OpenBao do not have. A *holder* is somebody or something
+that may make the request, such as a person, a role or a token. `show_answer` prints JSON, YAML and CSV. For a table it
+returns False, and the command prints the table itself.
+"""
 
 from typing import Any, Final
 
@@ -9,7 +14,8 @@ from conclave.client.errors import EXIT_OK
 from conclave.formats.text import printable
 
 ACCESSORS_SHOWN_MAX: Final = 2
-_HOLDERS: Final = ("name", "kind", "login", "namespace", "access", "through", "accessors")
+_HOLDER_COLUMNS: Final = ("name", "kind", "login", "namespace", "access", "through", "accessors")
+# `access show` prints a table with these columns for each section of its response. The first column names the row.
 _SECTIONS: Final = {
     "logins": ("login", "type", "usable", "policies"),
     "groups": ("name", "type", "direct"),
@@ -18,7 +24,8 @@ _SECTIONS: Final = {
     "tokens": ("accessor", "relation", "namespace", "policies", "expire_time"),
     "leases": ("lease_id", "expire_time"),
 }
-_HELD: Final = (
+# As CSV, all sections are one table.
+_SHOW_CSV_COLUMNS: Final = (
     "section",
     "name",
     "type",
@@ -54,19 +61,20 @@ def who(call: Call) -> int:
     with doing("Error listing who has access"):
         answer = ask(call, "GET", "sys/access/who", fields)
     rows = [each | {"through": list(map(_through, each["through"]))} for each in answer["holders"]]
-    if not show_answer(call, answer, (*_HOLDERS, "entity_id", "path", "request"), rows):
+    if not show_answer(call, answer, (*_HOLDER_COLUMNS, "entity_id", "path", "request"), rows):
         for row in rows:
             accessors = row["accessors"]
             if len(accessors) > ACCESSORS_SHOWN_MAX:
                 row["accessors"] = [accessors[0], f"{len(accessors) - 1} more"]
         asked = f"{answer.get('operation')} {answer.get('path')}"
         has_other_requests = any(each.get("request", asked) != asked for each in rows)
-        columns = (*_HOLDERS, "request") if has_other_requests else _HOLDERS
+        columns = (*_HOLDER_COLUMNS, "request") if has_other_requests else _HOLDER_COLUMNS
         show_table(call, answer, _table(columns, rows) if rows else "", "No holders were found.")
     return EXIT_OK
 
 
 def _through(way: dict[str, Any]) -> str:
+    """Describe one way in which a holder gets access: a grant, or a policy with the places that assign it."""
     return way.get("grant") or f"{way['policy']} ({', '.join(way['sources'])})"
 
 
@@ -86,7 +94,7 @@ def show(call: Call) -> int:
         for section, columns in _SECTIONS.items()
         for each in answer.get(section, ())
     ]
-    if not show_answer(call, answer, _HELD, rows):
+    if not show_answer(call, answer, _SHOW_CSV_COLUMNS, rows):
         entity = f" (entity {answer['entity_id']})" if answer["entity_id"] else ""
         state = " is disabled: every login and request is denied" if answer["disabled"] else ""
         call.out(printable(answer["name"] + entity + state))

@@ -1,4 +1,9 @@
-"""`whoami`, `logout` and `change-password`: the commands about one's own login."""
+"""`whoami`, `logout` and `change-password`: the commands about one's own login.
+
+The client's token comes from a variable such as `VAULT_TOKEN`, or else it is the *stored* one that `login` has saved
+(`client/stored_token.py`). Without either, an agent may add its own token to the requests. A *named* server
+(`Settings.server`) has a stored token of its own, and ignores the variables.
+"""
 
 from contextlib import suppress
 from http import HTTPStatus
@@ -15,7 +20,7 @@ from conclave.client.stored_token import ForeignToken, TokenStore
 from conclave.formats.text import unseen_in, variable
 
 _LOOKUP: Final = "auth/token/lookup-self"
-_ROOT: Final = (
+_ROOT_TOKEN_EFFECTS: Final = (
     "This is a root token, and maybe the only one. Its child tokens and leases end with it.",
     "A new one needs `conclave operator generate-root`, and the key shares.",
 )
@@ -62,37 +67,44 @@ def logout(call: Call) -> int:
         call.out(f"You are not logged in at {settings.destination}.")
         return EXIT_OK
     store = TokenStore(call.environment, settings)
-    name = _token_variable(call)
+    variable_name = _token_variable(call)
+    # A token from a variable can differ from the stored one. The stored token is erased only if it is the one in use.
     stored = ""
-    with suppress(ForeignToken):
-        stored = store.read() if name else settings.token
+    with suppress(ForeignToken):  # The stored token belongs to another server, so it is left alone.
+        stored = store.read() if variable_name else settings.token
     with doing("Error logging out; the token is kept (-no-revoke forgets it)"):
         call.out(_revoke(call))
     if stored == settings.token:
         store.erase()
         call.out("Removed the stored token.")
     elif stored:
-        call.warn(f"Another token is stored. To end that login, repeat this command without {name}.")
-    if name:
-        call.warn(f"The token comes from {name}. Run `unset {name}`.")
+        call.warn(f"Another token is stored. To end that login, repeat this command without {variable_name}.")
+    if variable_name:
+        call.warn(f"The token comes from {variable_name}. Run `unset {variable_name}`.")
     return EXIT_OK
 
 
 def _revoke(call: Call) -> str:
-    """Revoke the token if that is wanted and possible, and return the result in words."""
+    """Revoke the token if that is wanted and possible, and return the result in words.
+
+    `call.confirm` raises if the user declines, so that `logout` keeps the token.
+    """
     client = call.client.needing_results()
     if not call.flags.boolean("no-revoke"):
         found = _read_if_permitted(call, _LOOKUP)
         if found.get("type") == "batch":
             return f"A batch token cannot be revoked. It expires at {found.get('expire_time')}."
-        call.confirm(_ROOT if "root" in (found.get("policies") or ()) else ())
+        if "root" in (found.get("policies") or ()):
+            call.confirm(_ROOT_TOKEN_EFFECTS)
         try:
             client.write("auth/token/revoke-self")
         except Rejected as error:
             if error.status != HTTPStatus.FORBIDDEN:
                 raise
             if "invalid token" in error.cause:
-                if not (client.settings.server or _token_variable(call)):  # All addresses share this stored token.
+                # Without a named server, all addresses share one stored token, so it may come from a login elsewhere.
+                is_shared = not (client.settings.server or _token_variable(call))
+                if is_shared:
                     call.confirm(["The stored token has expired, or belongs to another server and stays valid there."])
                 return f"The token has expired, or is not valid at {client.settings.destination}."
             call.warn("The server refuses to revoke the token. It may have expired, or lack the permission.")
@@ -111,7 +123,7 @@ def change_password(call: Call) -> int:
     """
     if call.argument(0) not in ("", "-"):
         raise UsageError('This command prompts for the passwords. Its only argument is "-", to read them from stdin.')
-    bulk_settings(call.client.settings)
+    bulk_settings(call.client.settings)  # This rejects flags that only make sense for a single request.
     with doing("Error changing the password"):
         found = _read_if_permitted(call, "sys/internal/ui/token")
         if "password_path" not in found:
@@ -125,7 +137,7 @@ def change_password(call: Call) -> int:
 
 
 def _passwords(call: Call) -> dict[str, str]:
-    if call.arguments:
+    if call.arguments:  # The only possible argument is "-".
         current, _, new = reading.text("-", call.stdin).replace("\r\n", "\n").rstrip("\n").partition("\n")
     else:
         current = call.prompt_hidden("Current password (will be hidden): ")

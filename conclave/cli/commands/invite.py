@@ -1,4 +1,8 @@
-"""`operator invite`. The new machine's side is in `setup/invitation.py`."""
+"""`operator invite`: prints an *invitation* for each new machine, a text with which that machine joins the cluster.
+
+The server creates a secret for the machine's address. This command adds the URLs of some members and the fingerprint of their
+CA, and encodes all that as one word (`client/invitations.py`). The new machine's side is in `setup/invitation.py`.
+"""
 
 from typing import Any, Final
 
@@ -12,7 +16,7 @@ from conclave.client.settings import Settings
 from conclave.client.tls import authorities
 
 MEMBERS_MAX: Final = 3
-"""Keeps the text short. One member that responds is enough."""
+"""An invitation names at most this many members, to stay short. One member that responds is enough."""
 
 
 @command(
@@ -40,7 +44,8 @@ def invite(call: Call) -> int:
             fields = {"address": address, "ttl": call.flags.text("ttl") or None}
             response = call.client.needing_results().fetch("POST", "sys/invitations", fields)
             described = _described(call.client.settings, response.get("data") or {})
-        found[described["address"]] = described  # Of two spellings of one address, only the later is valid.
+        # Two arguments may spell the same address. Only the later invitation is then valid, so it replaces the earlier.
+        found[described["address"]] = described
         warnings += response.get("warnings") or []
     show_warnings(call, list(dict.fromkeys(warnings)))
     if not show_document(call, {"invitations": list(found.values())}):
@@ -56,7 +61,9 @@ def _described(settings: Settings, data: dict[str, Any]) -> dict[str, str]:
     host, _, port = data["address"].rpartition(":")
     members = tuple(data["api_addresses"][:MEMBERS_MAX])
     fingerprint = data["fingerprint"] or _own_fingerprint(settings, members[0])
-    invitation = Invitation(host.strip("[]"), int(port), members, fingerprint, data["secret"])
+    invitation = Invitation(
+        host=host.strip("[]"), port=int(port), members=members, fingerprint=fingerprint, secret=data["secret"]
+    )
     return {"address": data["address"], "invitation": invitation.text(), "expires_at": data["expires_at"]}
 
 
@@ -70,7 +77,7 @@ def _own_fingerprint(settings: Settings, member: str) -> str:
     if len(candidates) <= 1:
         return next(iter(candidates), "")
     for fingerprint, pem in candidates.items():
-        try:
+        try:  # This request trusts only the one CA. What matters is whether its TLS handshake succeeds.
             anonymous(settings._replace(address=member), pem).fetch("GET", "sys/seal-status")
         except NoResponse as error:
             if "failed to verify" not in error.reason:

@@ -68,7 +68,7 @@ def edit(call: Call) -> int:
         $ conclave kv edit -mount=secret app
         $ EDITOR="code --wait" conclave kv edit secret/app
     """
-    bulk_settings(call.client.settings)
+    bulk_settings(call.client.settings)  # This rejects flags that only make sense for a single request.
     editor = _editor(call)
     place = kv_path(call, is_change=True)
     if not (place.is_kv and place.key) or call.argument(0).endswith("/"):
@@ -77,6 +77,7 @@ def edit(call: Call) -> int:
     if not base.data:
         call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")
     with (
+        # A signal becomes `SystemExit`, so that `_draft` can clean up. Shells report a signal as 128 plus its number.
         handling(_ENDING_SIGNALS, lambda number: sys.exit(128 + number)),
         _draft(call, place, base) as file,
     ):
@@ -107,6 +108,7 @@ def _read(call: Call, place: KvPath) -> _Version:
             body = call.client.needing_results().request("GET", place.api_path()).body
         except Missing as error:  # a deleted version still has its number
             body = error.body
+    # A `Literal` keeps the text of its number, so that 1.50 is written back as 1.50.
     found = json.loads(body, parse_float=Literal, parse_int=Literal).get("data") or {}
     if not place.is_versioned:
         return _Version(found, 0)
@@ -135,7 +137,7 @@ def _merge(call: Call, file: Path, base: _Version, newest: _Version) -> _Version
     typed = _typed(file) or {}
     mine = _changed(base.data, typed)
     theirs = _changed(base.data, newest.data)
-    conflicting = mine & theirs & _changed(typed, newest.data)
+    conflicting = mine & theirs & _changed(typed, newest.data)  # The same change on both sides is no conflict.
     if conflicting:
         keys = printable(", ".join(sorted(conflicting)))
         if not call.agrees(f"Both of you changed: {keys}. Continue with your values?"):
@@ -152,7 +154,8 @@ def _changed(old: dict[str, Any], new: dict[str, Any]) -> set[str]:
 def _ask_to_edit_again(call: Call, error: CommandError) -> None:
     """Raise the error, unless a person wants to try again."""
     how = ", with the other changes merged in" if isinstance(error, _Conflict) else ""
-    if isinstance(error, Held) or not call.agrees(f"{error}\nEdit again{how}?", by_default=True):
+    waits_for_approval = isinstance(error, Held)
+    if waits_for_approval or not call.agrees(f"{error}\nEdit again{how}?", by_default=True):
         raise error
 
 
@@ -176,7 +179,7 @@ def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
         if is_kept:
             file.chmod(0o600)  # the editor may have replaced it
             cas = f" -cas={base.number}" if place.is_versioned else ""
-            arguments = native.shell_line([*_where(call), f"{place.mount}/{place.key}", f"@{file}"])
+            arguments = native.shell_line([*_destination_flags(call), f"{place.mount}/{place.key}", f"@{file}"])
             call.warn(
                 f"Your text is kept in {file}\nRemove its directory when you are done. This replaces the secret with it:\n"
                 f"  conclave kv put{cas} {arguments}"
@@ -187,7 +190,7 @@ def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
             shutil.rmtree(file.parent, ignore_errors=True)
 
 
-def _where(call: Call) -> list[str]:
+def _destination_flags(call: Call) -> list[str]:
     return [
         f"-{name}={call.flags.text(name)}" for name in ("server", "address", "namespace") if call.flags.is_typed(name)
     ]
@@ -197,9 +200,12 @@ def _document(data: dict[str, Any]) -> bytes:
     """Return JSON for people: "&", "<" and ">" as they are, and invisible characters as escapes."""
 
     def legible(found: re.Match[str]) -> str:
-        if found[0].startswith("\\u00"):
-            return chr(int(found[0][-2:], 16))
-        return found[0] if found[0].isprintable() else json.dumps(found[0])[1:-1]
+        text = found[0]
+        if text.startswith("\\u00"):  # the escape of "&", "<" or ">"
+            return chr(int(text[-2:], 16))
+        if text.isprintable():
+            return text
+        return json.dumps(text)[1:-1]  # its escape, without the quotes
 
     return _ESCAPE_OR_NOT_ASCII.sub(legible, pretty_json(data)).encode() + b"\n"
 
@@ -210,8 +216,16 @@ def _typed(file: Path) -> dict[str, Any] | None:
         text = without_last_commas(decode_text(read_file(file, RESPONSE_BYTES_MAX), file.name))
         if not text.strip():
             return None
-        data = json.loads(text, parse_float=Literal, parse_int=Literal, parse_constant=_word, object_pairs_hook=_object)
-        compact_json([[data]])  # The parser takes deeper nesting than a request can be written with.
+        data = json.loads(
+            text,
+            parse_float=Literal,
+            parse_int=Literal,
+            parse_constant=_reject_constant,
+            object_pairs_hook=_with_unique_keys,
+        )
+        # The parser accepts deeper nesting than `compact_json` can write. This trial, with two spare levels for the
+        # request around the data, raises `RecursionError` here, where the user can still edit again.
+        compact_json([[data]])
     except TextError as error:
         raise CommandError(f"Error reading {error}") from None
     except (ValueError, RecursionError) as error:
@@ -221,14 +235,14 @@ def _typed(file: Path) -> dict[str, Any] | None:
     return data
 
 
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _with_unique_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     for key, count in Counter(key for key, _ in pairs).items():
         if count > 1:
             raise ValueError(f"the key {key!r} is repeated")
     return dict(pairs)
 
 
-def _word(word: str) -> NoReturn:
+def _reject_constant(word: str) -> NoReturn:
     """Reject NaN and Infinity, which Python's parser accepts although they are not JSON."""
     raise ValueError(f"{word} needs quotes")
 
@@ -248,7 +262,8 @@ def _run_editor(call: Call, editor: str, file: Path) -> None:
     """Wait for the editor. Ctrl+C reaches it too, and is left to it."""
     postponed: list[int] = []
     with handling(KEYBOARD_SIGNALS, lambda _: None), ExitStack() as stack:
-        with handling(_ENDING_SIGNALS, postponed.append):  # An exit during the start would leave the editor running.
+        # An exit before `terminate` is registered would leave the editor running. So signals are only noted until then.
+        with handling(_ENDING_SIGNALS, postponed.append):
             process = stack.enter_context(native.start_editor(editor, file, call.environment))
             stack.callback(process.terminate)
         for number in postponed:

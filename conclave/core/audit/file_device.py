@@ -1,10 +1,11 @@
 """The audit device `file`: each record, or batch of records, is a single `write` in append mode.
 
-It never writes into the server's own data directory, and a client cannot create it for a file that is not an audit log
-(`check_content`). So the permission to enable audit devices does not include changing the server's files. After that, the
-content does not matter: other programs truncate and edit logs, and a node without its device rejects all requests.
+The permission to enable audit devices must not let a client change the server's files. So the device never writes into the
+server's own data directory, and a client cannot create it for a file that is not an audit log (`check_content`). The content
+is checked only at that creation. Other programs truncate and edit logs, and a node that refused to open such a log would have
+to reject all requests.
 
-Calls here may block, so the broker uses it through `threaded_file.py`.
+Calls here may block, so the audit broker, which hands records to the devices, uses this one through `threaded_file.py`.
 
 A write can fail halfway, as on a full disk. The device then truncates the partial bytes. If that is impossible, the last line
 is *torn*, and the next write starts with a line break. A pipe or a standard stream is *shared* (`_is_shared`): other writers,
@@ -40,7 +41,7 @@ DISCARD: Final = "discard"
 RESUME_BYTES: Final = 1 << 20
 """Free space that a failed device needs to count as working, so that a nearly full disk does not fail again at once."""
 RESUME_PARTS: Final = 16
-"""On a small disk, one of this many parts is enough."""
+"""On a small disk, its size divided by this is enough free space, even if that is less than `RESUME_BYTES`."""
 PIECE_BYTES: Final = 1 << 16
 """A pipe gets a long record in pieces, so that a slow reader can be told from a paused one."""
 LOCAL_FILE_SYSTEMS: Final = frozenset(
@@ -96,7 +97,8 @@ class FileDevice(Device):
         self.is_pipe = not stat.S_ISREG(os.fstat(self._descriptor).st_mode)
         self.is_local = _file_system(self._descriptor) in LOCAL_FILE_SYSTEMS
         self._is_shared = self.is_pipe or self._path in STANDARD_STREAMS
-        self._is_torn = self._is_torn if self._is_shared else is_torn
+        if not self._is_shared:  # The end of a shared stream is not read, so what is known about it stays.
+            self._is_torn = is_torn
         self._lock = line_lock(self._descriptor) if self._is_shared else threading.Lock()
         self._is_terminal = os.isatty(self._descriptor)
         self._id = file_id_of(self._descriptor)
@@ -127,7 +129,8 @@ class FileDevice(Device):
         except OSError as error:
             if written and (self._is_shared or not take_back(self._descriptor, written)):
                 self._is_torn = True
-                self.may_be_torn = not self._is_shared  # A batch may break between two lines.
+                # A batch may have broken off exactly between two lines. So the next write looks at the end of the file.
+                self.may_be_torn = not self._is_shared
             failure = LineTorn if written and self._is_torn else DeviceFailed
             raise failure(f"cannot write the audit log: {error.strerror}") from error
         self._is_torn = False
@@ -165,7 +168,9 @@ class FileDevice(Device):
                 self.reopen()  # A deleted file keeps its space while it is open.
         if self.is_pipe:
             events = poll(self._descriptor, select.POLLOUT)
-            if events & ~select.POLLOUT or (has_failed and not events):
+            is_reader_gone = bool(events & ~select.POLLOUT)  # Any other event is an error or a hang-up.
+            is_still_full = has_failed and not events
+            if is_reader_gone or is_still_full:
                 raise DeviceFailed("the reader of the audit log is gone, or accepts no data")
             return
         try:
@@ -177,13 +182,15 @@ class FileDevice(Device):
     def _check_space(self, *, has_failed: bool) -> None:
         """Raise `OSError` unless the file can grow by one block, or after a failure by up to `RESUME_BYTES`."""
         disk = os.fstatvfs(self._descriptor)
-        size_max = resource.getrlimit(resource.RLIMIT_FSIZE)[0]
+        size_max, _hard_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
         needed = min(RESUME_BYTES, disk.f_blocks * disk.f_frsize // RESUME_PARTS)  # 0 if the size is unknown
         needed = needed if has_failed else min(needed, disk.f_frsize)
         if size_max != resource.RLIM_INFINITY and os.fstat(self._descriptor).st_size + needed > size_max:
             raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
         has_space = disk.f_bavail * disk.f_frsize >= needed
-        if (has_failed or not has_space) and disk.f_bfree * disk.f_frsize >= needed and not self._is_shared:
+        has_space_with_reserve = disk.f_bfree * disk.f_frsize >= needed  # with the blocks for privileged users
+        is_in_doubt = has_failed or not has_space
+        if is_in_doubt and has_space_with_reserve and not self._is_shared:
             # Only a write shows the effect of quotas and reserved blocks. The directory may forbid new files, though.
             with contextlib.suppress(OSError), tempfile.TemporaryFile(buffering=0, dir=Path(self._path).parent) as file:
                 # The file could be created, so an error of the write, which is suppressed too, must count as no space.
@@ -255,7 +262,7 @@ def check_file(name: str, forbidden: Sequence[Path]) -> None:
     except OSError as error:
         raise InvalidRequest(f"unable to open {name!r} for writing: {error.strerror}") from None
     try:
-        _is_regular(descriptor, name)
+        _is_regular(descriptor, name)  # This raises unless it is a regular file or a FIFO.
     finally:
         os.close(descriptor)
 
@@ -279,6 +286,7 @@ def check_content(name: str, prefix: bytes) -> None:
         raise InvalidRequest(f"sanity check failed; unable to open {name!r} for reading: {error.strerror}") from None
     starts = [*RECORD_STARTS, *((prefix + start).lstrip() for start in RECORD_STARTS)]
     starts_with_record = any(found.startswith(start) for start in starts)
+    # The whole file may be white space, or only the first few bytes of a record, such as `{"ti`.
     is_blank_or_torn = size < HEAD_BYTES and any(start.startswith(found) for start in starts)
     if not (starts_with_record or is_blank_or_torn):
         raise InvalidRequest(f"{name!r} exists and is not an audit log; choose another file")
@@ -286,6 +294,7 @@ def check_content(name: str, prefix: bytes) -> None:
 
 def _file_system(descriptor: int) -> bytes:
     """Return the type of a file's file system; empty if it is unknown. Source: proc(5)."""
+    # fdinfo has a line "mnt_id: 36". In mountinfo, that mount's line is like "36 35 98:0 / / rw - ext4 /dev/sda1 rw".
     with contextlib.suppress(OSError, IndexError):
         mount_id = Path(f"/proc/self/fdinfo/{descriptor}").read_bytes().partition(b"mnt_id:")[2].split()[0]
         for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
@@ -295,7 +304,10 @@ def _file_system(descriptor: int) -> bytes:
 
 
 def _open_file(path: Path, flags: int = 0, mode: int = FILE_MODE) -> int:
-    """Open a file, if possible also for reading. A FIFO that this process could read would need no other reader."""
+    """Open a file for appending, and if possible also for reading, which `_lacks_line_break` needs.
+
+    A FIFO is opened only for writing. Otherwise this process would count as its reader, and never notice that it has none.
+    """
     if not path.is_fifo():
         with contextlib.suppress(PermissionError):
             return os.open(path, OPEN_FLAGS | flags | os.O_RDWR, mode)

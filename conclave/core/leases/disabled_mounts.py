@@ -1,10 +1,13 @@
 """Disabled mounts with pending work in external systems: their records are kept until it is done.
 
 Such a mount is unreachable, and its path is free at once. Its leases are revoked (`core/leases/revocation.py`), each
-through a job that needs the mount's settings, and its cleanup tasks run. After the last job, its storage is deleted.
-`sys/leases/revoke-force` ends the wait for a system that will never return.
+through a job that needs the mount's settings. Its *cleanups* also run: those scheduled tasks of its engine that remove
+something from an external system. After the last job, its storage is deleted. `sys/leases/revoke-force` ends the wait for a
+system that will never return.
 
-Area `area-mounts`: `<mount uuid>`.
+The mount also waits for its *pending* leases, whose secrets are still being created (`secret_leases.py`).
+
+Each disabled `Mount` is stored under its uuid, in the core's directory `AREA_DISABLED_MOUNTS` of its namespace.
 """
 
 from typing import Final
@@ -22,7 +25,7 @@ LISTED_MAX: Final = 1024
 def keep_disabled(view: StateView, mount: Mount) -> None:
     """Keep the records of a mount that was removed from the table, until its work in external systems is done."""
     view.area(AREA_DISABLED_MOUNTS).put(mount.uuid, mount)
-    view.note_cleanup()
+    view.note_cleanup()  # This marks the namespace as having background work.
 
 
 def disabled_mount(view: StateView, mount_uuid: str) -> Mount | None:
@@ -47,13 +50,14 @@ def forget_disabled(view: StateView, mount: Mount) -> None:
 
 
 def has_pending_jobs(view: StateView, mount: Mount) -> bool:
-    """Whether a removed mount has pending work in external systems. Its tasks are dropped, except for cleanups."""
+    """Drop the tasks of a removed mount, except for its cleanups. Then tell whether it still has jobs or pending leases."""
     jobs = Jobs(view)
     jobs.drop(mount.uuid, JobKind.TASK, keeps_cleanups=True)
-    return jobs.has_any(mount.uuid) or _has_pending(view, mount)
+    return jobs.has_any(mount.uuid) or _has_pending_leases(view, mount)
 
 
-def _has_pending(view: StateView, mount: Mount) -> bool:
-    pending = view.root.area(AREA_PENDING_LEASES)
-    records = [pending.get(name, LeaseRecord) for name in pending.directory.list_piece(limit=LISTED_MAX)[0]]
+def _has_pending_leases(view: StateView, mount: Mount) -> bool:
+    pending = view.root.area(AREA_PENDING_LEASES)  # All namespaces share this directory.
+    names, _ = pending.directory.list_piece(limit=LISTED_MAX)
+    records = [pending.get(name, LeaseRecord) for name in names]
     return any(record is not None and record.mount_uuid == mount.uuid for record in records)

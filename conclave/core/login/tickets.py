@@ -1,7 +1,10 @@
 """Tickets: short-lived records that a client redeems once, such as unfinished logins and authorization codes.
 
-They are replicated, so they survive a change of leaders. Only the hash of a ticket's text is stored. They are in the storage
-of the mount `identity/`, whose engine sweeps the expired ones.
+The client gets a random *text*, and presents it to redeem the ticket. Only a hash of that text is stored. The hash also
+covers the ticket's *kind*, which names its purpose, so a text for one purpose redeems nothing for another.
+
+Tickets are replicated, so they survive a change of leaders. They are in the storage of the mount `identity/`, whose engine
+sweeps the expired ones.
 """
 
 from typing import Final
@@ -18,7 +21,7 @@ from conclave.sdk.engine import Storage
 
 DIRECTORY: Final = "tickets/"
 LIFETIME_SECONDS: Final = 300
-"""As in Vault, for both kinds."""
+"""As in Vault, both for unfinished logins and for authorization codes."""
 
 
 class _Ticket(Struct, frozen=True, array_like=True):
@@ -48,7 +51,15 @@ def redeem[S: Struct](view: StateView, kind: str, text: str, as_type: type[S]) -
 
 
 def keep_latest(view: StateView, earlier: list[str], kind: str, text: str, count_max: int) -> list[str]:
-    """Remove the oldest of some tickets to make room for a new one; return the paths of the rest, with the new one last."""
+    """Limit a series of tickets, such as the unfinished logins of one entity, by removing its oldest ones.
+
+    Args:
+        earlier: the previous result for this series; empty at first.
+        kind, text: those of the series' new ticket, which the caller issues.
+
+    Returns:
+        The storage paths of at most `count_max` remaining tickets, with the new one last.
+    """
     storage = _storage(view)
     paths = [*filter(storage.exists, earlier), DIRECTORY + hash_text(text, kind)]
     for path in paths[:-count_max]:

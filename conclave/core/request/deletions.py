@@ -1,6 +1,10 @@
 """Ends the grants of a role, and those on a role or a key, in the step that deletes it.
 
-Such objects have a name, but no id. Without this, a successor with the same name would get their grants.
+A *grant* gives a subject access to an object (`core/grants/`). The role of an auth method can be the subject, and a role or
+key of a secrets engine can be the object. These have a name, but no id. So if their grants stayed, a successor with the same
+name would get them.
+
+Handlers do not report what they have deleted. Instead, the request's path is read again, to see whether its object is gone.
 """
 
 from conclave.core.context.request_context import RequestContext
@@ -19,21 +23,26 @@ def end_grants(ctx: RequestContext) -> None:
     if mount is None or not ctx.view.transaction.has_changes:
         return
     if mount.is_auth:
-        directory = ROLE_DIRECTORIES.get(mount.type)
+        directory = ROLE_DIRECTORIES.get(mount.type)  # such as "role/"; None if no grant can be for this method's roles
         if directory and path.startswith(directory) and _is_gone(ctx, mount, path):
             end_role(ctx.view, mount, path.removeprefix(directory))
     elif any(not kind.has_folders and compile_pattern(kind.pattern).fullmatch(path) for kind in ctx.engine.grantable):
+        # Kinds with folders, such as kv secrets, are left out: their grants are on paths, whose objects need not exist.
         _end_grants_on(ctx, mount, path)
 
 
 def _end_grants_on(ctx: RequestContext, mount: Mount, path: str) -> None:
-    """A grant may spell the name in another case. That can be the same object or another, so each spelling is looked up."""
-    for home, start in homes_of(ctx.view):
-        paths = {each.name: each.path for each in Grants(home).at(mount.uuid, path)}
+    # A grant may spell the object's name in another case. Whether "keys/Web" is the deleted "keys/web" depends on the
+    # engine. So the grants are found regardless of case, and each ends only if a read of its own spelling finds nothing.
+    # A grant's *home* is the namespace that stores it: the mount's own, or one above.
+    for home, path_from_home in homes_of(ctx.view):
+        mount_path = path_from_home + mount.path
+        paths_by_grant = {each.name: each.path for each in Grants(home).at(mount.uuid, path)}
+        # Release 0.6.0 stored each grant as a policy. The path in its header starts at the home, not at the mount.
         for name, header in former.headers(home).items():
-            if header.path.lower() == (start + mount.path + path).lower():
-                paths[name] = header.path[len(start + mount.path) :]
-        for name, spelled in paths.items():
+            if header.path.lower() == (mount_path + path).lower():
+                paths_by_grant[name] = header.path[len(mount_path) :]
+        for name, spelled in paths_by_grant.items():
             if _is_gone(ctx, mount, spelled):
                 end_with_object(home, mount, name)
 

@@ -1,7 +1,10 @@
 """The engines of a node: one object for each type, created when a mount first needs it.
 
 A mount whose engine is missing or broken on this node keeps its data, leases and jobs. Work that needs the engine fails with
-`NotLoaded`, which counts as an unreachable system. Call `load` first wherever waiting is possible: it imports in a thread.
+`NotLoaded`, which is handled like an unreachable external system.
+
+The first lookup of an engine imports its module, which blocks the event loop. So code that can wait calls `load` first, which
+imports in a thread.
 """
 
 from collections.abc import Iterator, Mapping, MutableMapping
@@ -12,7 +15,7 @@ from conclave.sdk.engine import Engine
 from conclave.sdk.registry import EntryPoint, NotLoaded, Registry
 
 ON_DEMAND: Final = "identity"
-"""Always mounted, but only its own paths need this engine: logins and policies use `core.identity`."""
+"""Always mounted, but not created at the start. Only its own paths need it: logins and policies use `core.identity`."""
 
 
 class Engines(MutableMapping[str, Engine]):
@@ -23,14 +26,14 @@ class Engines(MutableMapping[str, Engine]):
 
     Attributes:
         loaded: the objects that exist so far.
-        is_lazy: whether it imports them.
+        is_lazy: whether `source` is a registry of classes, so that engines are imported at their first use.
     """
 
     def __init__(self, source: Registry[Engine] | Mapping[str, Engine]) -> None:
         self._registry = source if isinstance(source, Registry) else Registry[Engine]({})
         self.loaded: dict[str, Engine] = {} if isinstance(source, Registry) else dict(source)
         self.is_lazy = isinstance(source, Registry)
-        for name in BUILT_IN_TYPES - {ON_DEMAND}:  # always mounted
+        for name in BUILT_IN_TYPES - {ON_DEMAND}:  # These are always mounted, so create those that `source` has now.
             self.find(name)
 
     def is_loading(self, name: str) -> bool:

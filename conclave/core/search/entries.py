@@ -1,7 +1,19 @@
 """The entries of an index, in the order of their paths, and how words match them. Pure.
 
-A word matches any part of a text, regardless of case and of Unicode's equivalent forms. An entry has one folded text for all
-of its parts, in the order of `Detail`. So the part that a token may see is always a prefix of that text.
+A search finds secrets by their paths, their custom metadata and the names of their keys. The *index* is in memory, and has
+one entry for each secret. A word matches any part of a text, regardless of case and of Unicode's equivalent forms, because
+both are *folded* first (`fold`).
+
+A token's `Detail` says how much of a secret it may see: nothing, the path, also the custom metadata, or also the keys. An
+entry has one folded text with these parts in that order, so what a token may see is always a prefix of the text. For example,
+the secret "secret/App" with the metadata owner=Ann and the key "url" has these lines:
+
+    secret/app      up to `path_end`
+    owner
+    ann             up to `metadata_end`
+    url
+
+A search first selects entries by their whole text (`containing`), and then keeps those that match for the token (`showing`).
 """
 
 from bisect import bisect_left, bisect_right
@@ -50,7 +62,8 @@ class Entry(Struct, frozen=True, gc=False):
         text: the mount with the path, the custom metadata, and the keys; folded.
         path_end, metadata_end: where these parts of `text` end.
         parts: the keys and the custom metadata as they were written, encoded to save memory.
-        keys_until_ns, has_data: see `Summary`.
+        keys_until_ns: when its keys expire, and stop matching; 0: never.
+        has_data: see `Summary`.
     """
 
     path: str
@@ -77,7 +90,7 @@ class Entry(Struct, frozen=True, gc=False):
     @property
     def size_bytes(self) -> int:
         """Its approximate memory use; its block has a copy of the text."""
-        width = 1 if self.text.isascii() else 4
+        width = 1 if self.text.isascii() else 4  # bytes per character, at most
         return ENTRY_OVERHEAD_BYTES + width * (len(self.path) + 2 * len(self.text)) + len(self.parts)
 
     def matches(self, words: Sequence[str], detail: Detail, now_ns: int) -> Matches:
@@ -171,11 +184,13 @@ class SortedEntries:
             half = len(entries) // 2
             self._blocks[number : number + 1] = Block(entries[:half]), Block(entries[half:])
             self._starts.insert(number + 1, entries[half].path)
-        elif number and not entries:
+        elif number and not entries:  # The first block stays even if it is empty, so that every path has a block.
             del self._blocks[number], self._starts[number]
 
     def containing(self, words: Sequence[str], start: str, prefix: str) -> Iterator[list[Entry]]:
-        """Yield the entries with all folded words, block by block; entries may change in between.
+        """Yield the entries with all folded words: one list for each block, which may be empty.
+
+        The caller may change entries between two lists. So the position is kept as a path, not as the number of a block.
 
         Args:
             words: at least one.

@@ -1,6 +1,8 @@
 """Finds the plugin of a connection in `conclave.engines.DATABASES`. `conclave.sdk.databases` has their interface.
 
-Drivers are optional: each is imported with its plugin.
+A *plugin* is the class for one kind of database, and a *connection* is a mount's record at `config/<name>`, which names its
+plugin. A *driver* is the library with which a plugin talks to its database. Drivers are optional packages, so each is
+imported with its plugin.
 """
 
 from collections.abc import Iterator
@@ -45,14 +47,19 @@ async def load_plugin(name: str) -> type[Plugin]:
     """Return `plugin_class`; the first call waits while a thread imports it and its driver."""
     await DATABASES.load(name)
     plugin = plugin_class(name)
-    await load_modules(*(plugin.library or ())[:1], *plugin.libraries)
+    modules = plugin.libraries  # those that the driver would import at its first connection
+    if plugin.library:
+        driver_module, _extra = plugin.library
+        modules = (driver_module, *modules)
+    await load_modules(*modules)
     return plugin
 
 
 def check_driver(plugin: str) -> None:
     """Check that this node has the driver of a plugin; raises like `driver`."""
     if library := plugin_class(plugin).library:
-        driver(*library)
+        driver_module, extra = library  # The error names the extra of Conclave's package that installs the driver.
+        driver(driver_module, extra)
 
 
 def plugins_in(storage: Storage) -> Iterator[str]:

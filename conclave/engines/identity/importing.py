@@ -1,7 +1,11 @@
-"""The identities of Vault or OpenBao, with their ids: entities, groups, aliases, login MFA, and OIDC.
+"""Imports the identities of Vault or OpenBao (the *source*), with their ids: entities, groups, aliases, login MFA, and OIDC.
 
-Entities and groups are protobuf messages in compressed buckets. Everything is saved through the stores of the API, as of the
-time of its last change, so indexes and limits are the same.
+The source stores entities and groups as protobuf messages, many of them in each *bucket*, a record that may be compressed.
+`message` declares the fields that are needed here, each with its number and its type. Everything is saved through the same
+stores as a write to the API, so it gets the same indexes and limits. The time of that write is the object's last change.
+
+`with ctx.item(path, kind)` surrounds the import of one object, and counts it under `kind` unless that is empty. If the object
+cannot be converted, the block undoes its writes, reports it as skipped, and swallows the error (`importing/context.py`).
 """
 
 from collections import defaultdict
@@ -187,7 +191,7 @@ def _alias_of(found: Any, owner_id: str) -> Alias:
 def _import_groups(ctx: MountImport) -> None:
     """Save all groups, and then those with subgroups again: in the source, a group names its parents."""
     groups = _identities(ctx).groups
-    groups.index.begin_if_empty()
+    groups.index.begin_if_empty()  # Without earlier groups, the index of members is complete from the start.
     subgroups: defaultdict[str, list[str]] = defaultdict(list)
     for group_id, content in _items(ctx, _GROUPS):
         with ctx.item(f"group/id/{group_id}", "groups"):
@@ -209,6 +213,7 @@ def _import_group(ctx: MountImport, found: Any) -> None:
     store = _identities(ctx, found.updated)
     listed_ids = dict.fromkeys(found.member_entity_ids)
     members = [entity_id for entity_id in listed_ids if store.entity(entity_id)]
+    # The members of an external or a large group are kept in an index, instead of in the group's record.
     is_indexed = found.type == EXTERNAL or len(members) > ENTRIES_MAX
     group = store.groups.save(
         Group(
@@ -234,7 +239,7 @@ def _import_group(ctx: MountImport, found: Any) -> None:
 
 
 def _note_exact_names(ctx: MountImport) -> None:
-    """Name the auth mounts whose aliases have matched any case on the source, and do not here."""
+    """Report the auth mounts at which the source has ignored the case of alias names, while Conclave does not."""
     store = _identities(ctx)
     mounts = [each.record for each in ctx.namespace.mounts.values() if each.record.is_auth]
     paths = sorted(each.path for each in mounts if is_undecided(ctx.view, each) and store.has_aliases_at(each.accessor))
@@ -289,22 +294,26 @@ def _method_of(found: Any) -> Method:
     totp = found.totp
     if found.type != TOTP:
         return Method(found.id, found.name, issuer="Conclave")
+    defaults = Method(id="")
     return Method(
         found.id,
         found.name,
-        totp.issuer,
-        totp.period,
-        totp.key_size,
-        totp.qr_size,
-        STORED_ALGORITHMS[totp.algorithm],
-        totp.digits,
-        totp.skew,
-        totp.max_validation_attempts or Method("").max_validation_attempts,
+        issuer=totp.issuer,
+        period_seconds=totp.period,
+        key_size=totp.key_size,
+        qr_size=totp.qr_size,
+        algorithm=STORED_ALGORITHMS[totp.algorithm],
+        digits=totp.digits,
+        skew=totp.skew,
+        max_validation_attempts=totp.max_validation_attempts or defaults.max_validation_attempts,
     )
 
 
 def _import_authenticators(ctx: MountImport, entity: Any) -> None:
-    """Import an entity's keys. One for a method of an ancestor counts once `_import_enforcements` has copied that."""
+    """Import an entity's TOTP keys.
+
+    A key may be for a method of a namespace above. It takes effect when `_import_enforcements` copies that method here.
+    """
     authenticators = {}
     for method_id, secret in entity.mfa_secrets.items():
         path = f"sys/mfa/totpkeys/{method_id}/{entity.id}"
@@ -317,7 +326,13 @@ def _import_authenticators(ctx: MountImport, entity: Any) -> None:
 
 
 def _import_enforcements(ctx: MountImport) -> None:
-    """Import the enforcements. A failure ends the import, because logins would need no second factor."""
+    """Import the enforcements, which say which logins need a second factor.
+
+    In the source, an enforcement also applies in the namespaces below its own. In Conclave it does not, so each namespace
+    gets a copy of the *inherited* ones that can match there, and of their methods.
+
+    This uses no `ctx.item`, so a failure ends the import. A skipped enforcement would admit logins without a second factor.
+    """
     store = _identities(ctx)
     methods = {found.id: _method_of(found) for found in _mfa_records(ctx, "method", _Method)}
     for found in _mfa_records(ctx, "enforcement", _Enforcement):
@@ -328,8 +343,15 @@ def _import_enforcements(ctx: MountImport) -> None:
         for method_id in set(found.method_ids) - store.mfa.methods().keys():
             method = methods.get(method_id) or Method(method_id, issuer="Conclave")
             store.mfa.set_method(method_id, method)
-        conditions = (found.method_ids, found.accessors, found.types, found.entity_ids, found.group_ids)
-        store.mfa.set_enforcement(name, Enforcement(found.id, *map(list, conditions)))
+        enforcement = Enforcement(
+            found.id,
+            mfa_method_ids=list(found.method_ids),
+            auth_method_accessors=list(found.accessors),
+            auth_method_types=list(found.types),
+            identity_entity_ids=list(found.entity_ids),
+            identity_group_ids=list(found.group_ids),
+        )
+        store.mfa.set_enforcement(name, enforcement)
         ctx.run.report.counts["mfa_enforcements"] += 0 if is_inherited else 1
         if is_inherited:
             reason = "this is a copy of an enforcement in a namespace above, because Conclave's do not reach down"
@@ -360,9 +382,8 @@ def _import_identity_tokens(ctx: ImportContext) -> None:
     for name, record in ctx.source.records("oidc_tokens/roles/"):
         with ctx.item(f"oidc/role/{name}", "oidc_roles", record):
             template = checked_template(record.text("template"))
-            oidc.Role(name, record.text("client_id"), record.text("key"), template, record.seconds("token_ttl")).save(
-                ctx
-            )
+            role = oidc.Role(name, record.text("client_id"), record.text("key"), template, record.seconds("token_ttl"))
+            role.save(ctx)
 
 
 def _key_of(ctx: ImportContext, name: str, record: Record) -> oidc.Key:
@@ -385,10 +406,11 @@ def _key_of(ctx: ImportContext, name: str, record: Record) -> oidc.Key:
         name,
         algorithm,
         period_seconds,
-        record.seconds("verification_ttl"),
-        record.texts("allowed_client_ids"),
-        pairs,
-        retired[::-1],
+        verification_ttl_seconds=record.seconds("verification_ttl"),
+        allowed_client_ids=record.texts("allowed_client_ids"),
+        pairs=pairs,
+        retired=retired[::-1],  # Conclave has the newest first.
+        # The source stores the time of the next rotation, and Conclave that of the last one.
         rotated_ns=max(0, ctx.from_wall(record.time_ns("next_rotation")) - period_seconds * NANOSECONDS),
     )
 
@@ -423,7 +445,7 @@ def _client_of(name: str, record: Record) -> oidc.Client:
         name,
         record.text("client_id"),
         record.text("client_secret"),
-        (oidc.CONFIDENTIAL, oidc.PUBLIC)[record.integer("type")],
+        (oidc.CONFIDENTIAL, oidc.PUBLIC)[record.integer("type")],  # The source stores these as 0 and 1.
         record.text("key"),
         record.texts("redirect_uris"),
         record.texts("assignments"),

@@ -26,7 +26,11 @@ from conclave.sdk.fields.bodies import decode_fields
 
 
 def _state(kind: str, by: str, ctx: RequestContext, value: str = "") -> object:
-    """Return the state of the record of a kind whose field `by` (its id or its name) has this value."""
+    """Return the state of the record of a kind whose field `by` (its id or its name) has this value.
+
+    `value` is empty for a route without a placeholder, such as "entity". The request's body then names the record.
+    """
+    # `other_names` finds the record that the request means, and yields its id first. Without such a record, the id is "".
     record_id = next((each.get("id", "") for each in other_names(ctx, kind, {by: value})), "")
     store = identities(ctx)
     is_deletion = ctx.request.operation is Operation.DELETE  # A deletion also removes aliases, so they count for it.
@@ -38,10 +42,11 @@ def _state(kind: str, by: str, ctx: RequestContext, value: str = "") -> object:
         group = store.groups.find(record_id)
         if group:
             return _group_state(ctx, store.groups, group, is_deletion=is_deletion)
+    # The rest is for aliases. A missing entity or group also gets here, and its state is an empty list.
     if kind == "group-alias":
         aliases = [group_aliases(ctx).find(record_id)]
         if not is_deletion:  # The written alias replaces the one that its group has.
-            body = decode_fields(WriteGroupAlias, ctx.request)[0]
+            body, _ = decode_fields(WriteGroupAlias, ctx.request)
             group = store.groups.find(body.canonical_id)
             if group:
                 aliases.append(group_aliases(ctx).of(group.id))
@@ -64,7 +69,8 @@ def _group_state(ctx: RequestContext, groups: Groups, group: Group, *, is_deleti
 
 
 def _entities(fields: type[Ids | Merge], ctx: RequestContext) -> object:
-    body = decode_fields(fields, ctx.request)[0]
+    """Return the state of all entities that a merge or a batch deletion names; None stands for a missing one."""
+    body, _ = decode_fields(fields, ctx.request)
     ids = [body.to_entity_id, *body.from_entity_ids] if isinstance(body, Merge) else body.entity_ids
     if len(ids) > MEMBERS_AT_ONCE:  # One step cannot read them, so each write to `identity/` counts as a change.
         return watch(ctx, ctx.mount.uuid)
@@ -72,10 +78,12 @@ def _entities(fields: type[Ids | Merge], ctx: RequestContext) -> object:
 
 
 SUBJECTS: Final = (
-    Subject("oidc/token/{name}", role="oidc/role/"),
+    Subject("oidc/token/{name}", role="oidc/role/"),  # Its state is the role of that name.
     Subject("entity/merge", partial(_entities, Merge)),
     Subject("entity/batch-delete", partial(_entities, Ids)),
     Subject("mfa/method/totp", lambda ctx: method_named(ctx, decode_fields(WriteTotp, ctx.request)[0].name)),
+    # Each kind gets three patterns, such as "group", "group/id/{id}" and "group/name/{name...}". `ALIASES` has the three
+    # names under which the API offers the aliases of entities.
     *(
         Subject(kind + end, partial(_state, kind, by))
         for kind in ("entity", "group", "group-alias", *ALIASES)

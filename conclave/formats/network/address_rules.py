@@ -1,11 +1,16 @@
 """Rules that limit the addresses which the server calls for its users. Pure.
 
-    hooks.example.com     this name, at any ordinary address, also a private one
+A user who chooses a URL for the server to call could otherwise reach internal services, or a cloud's metadata service. A call
+is allowed if any rule covers its host, together with the address to which that host resolves:
+
+    hooks.example.com     this name, at any address that is not reserved, also a private one
     *.example.com, *      these names, at public addresses only
     10.2.0.0/16, ::1      these addresses, by any name
 
-A rule may end with `:PORT`; an IPv6 network then needs brackets. Link-local and metadata addresses are allowed only by a
-network that contains nothing else. An IPv6 address that carries an IPv4 address is judged as that one.
+A rule may end with `:PORT`; an IPv6 network then needs brackets. A *reserved* address (`_RESERVED`), such as a link-local
+or a metadata address, is allowed only by a network that lies within the reserved range. So 169.254.1.0/24 allows
+169.254.1.1, but 0.0.0.0/0 does not. An IPv6 address that carries an IPv4 address, such as ::ffff:10.0.0.1, is judged as
+that IPv4 address.
 
 Sources: IANA's registries of special-purpose addresses; the clouds' pages about their metadata services.
 """
@@ -40,12 +45,13 @@ _RESERVED: Final = tuple(
 )
 _NAT64: Final = IPv6Network("64:ff9b::/96")
 _WITH_PORT: Final = re.compile(r"(?:\[([^\]]+)\]|([^:\[\]]+))(?::(\d{1,5}))?", re.ASCII)
+"""Text in brackets, or text without a colon; and then an optional port."""
 _NAME: Final = re.compile(r"(?:[a-z0-9_*-]+\.)*(?!(?:\d+|0x[0-9a-f]*)\Z)[a-z0-9_*-]+", re.ASCII)
-"""Resolvers take a name that ends with a number for an address."""
+"""A host's name or pattern. Its last label is no number, because resolvers read "127.1" or "0x7f000001" as an address."""
 
 
 class _Rule(NamedTuple):
-    """A network or a pattern of names, with its port; 0: any."""
+    """A network or a pattern of names, with its port, which is 0 for any port."""
 
     hosts: IPv4Network | IPv6Network | str
     port: int
@@ -81,7 +87,7 @@ class AddressRules:
         return any(rule.port in (0, port) and rule.allows(host, carried) for rule in self._rules)
 
     def may_allow(self, name: str, port: int) -> bool:
-        """Tell whether `allows` could be true for some address of a name. Other names need not be resolved."""
+        """Tell whether `allows` could be true for some address of a name. If not, the caller need not resolve the name."""
         for rule in self._rules:
             if rule.port not in (0, port):
                 continue
@@ -118,6 +124,7 @@ def _parse(text: str) -> _Rule:
 
 
 def _carried(address: Address) -> Address:
+    """Return the IPv4 address within a NAT64, IPv4-mapped or 6to4 address; otherwise the address itself."""
     if isinstance(address, IPv4Address):
         return address
     if address in _NAT64:

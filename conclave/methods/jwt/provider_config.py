@@ -1,5 +1,8 @@
 """The field `provider_config`: settings for identity providers that do not put a list of groups into their tokens.
 
+In this file, `given` is the field's map as a client has written it, and `ProviderConfig` is its checked form. One setting,
+Google's service account, is a secret. Reads leave it out, so a write that lacks it keeps the stored one.
+
 Source: Vault's pages "OIDC provider configuration" for Entra ID, Google, IBM ISAM and SecureAuth.
 """
 
@@ -15,7 +18,7 @@ from conclave.sdk.fields.bodies import convert_fields
 AZURE: Final = "azure"
 GSUITE: Final = "gsuite"
 GROUP_SEPARATORS: Final = {"ibmisam": " ", "secureauth": ","}
-"""Providers that send all groups as one string."""
+"""Providers that send all groups as one string, and the character between the groups."""
 CONFIG_BYTES_MAX: Final = 64 * 1024
 _SECRET: Final = "gsuite_service_account"  # noqa: S105  (the name of a setting)
 
@@ -42,6 +45,7 @@ class ProviderConfig(Struct, frozen=True):
         return self.fetch_user_info and bool(self.user_custom_schemas)
 
 
+# The settings that each provider uses. Any others are ignored, with a warning.
 _SETTINGS: Final[dict[str, tuple[str, ...]]] = {
     AZURE: ("provider", "fetch_groups"),
     GSUITE: ProviderConfig.__struct_fields__,
@@ -90,4 +94,6 @@ def without_secrets(given: Mapping[str, Any]) -> dict[str, Any]:
 
 def with_secret_of(stored: Mapping[str, Any], given: dict[str, Any]) -> dict[str, Any]:
     """Return settings with the stored secret, unless they have their own or are for another provider."""
-    return {_SECRET: stored[_SECRET]} | given if _SECRET in stored and given.get("provider") == GSUITE else given
+    if _SECRET in stored and given.get("provider") == GSUITE:
+        return {_SECRET: stored[_SECRET]} | given
+    return given

@@ -22,6 +22,7 @@ REQUESTS_MAX: Final = 256
 """Limit of simultaneous requests of a mount; further ones wait."""
 ATTRIBUTE_BYTES_MAX: Final = 253
 PASSWORD_BYTES_MAX: Final = 128
+# The numbers of attributes. A NAS (network access server) is the RFC's term for the client, which here is Conclave.
 _USER_NAME = 1
 _USER_PASSWORD = 2
 _NAS_PORT = 5
@@ -55,7 +56,9 @@ class RadiusClient:
 
     @external_call("radius", "authenticate")
     async def accepted_name(self, name: str, password: str) -> str | None:
-        """Return the User-Name of the server's acceptance, or else `name`; None for a rejection or a challenge.
+        """Ask the server whether a password is right, and return the user's name; None for a rejection or a challenge.
+
+        That name is the User-Name in the server's Access-Accept if there is one, and otherwise `name`.
 
         Raises:
             Unavailable: no valid response arrived in time.
@@ -75,7 +78,11 @@ class RadiusClient:
             raise Unavailable(f"{config.host}:{config.port}: {cause_of(error)}") from None
         if reply.code != packet.AccessAccept:
             return None
-        return next((bytes(each).decode(errors="replace") for each in dict.get(reply, _USER_NAME, ()) if each), name)
+        # A packet is a dict with a list of raw values for each attribute's number.
+        for value in dict.get(reply, _USER_NAME, ()):
+            if value:
+                return bytes(value).decode(errors="replace")
+        return name
 
     async def aclose(self) -> None:
         """Do nothing: each request closes its own socket."""
@@ -112,8 +119,8 @@ class _Receiver(asyncio.DatagramProtocol):
     def __init__(self, request: Any, *, is_strict: bool) -> None:
         self.request = request
         self.reply: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self.has_ignored = False
-        self._is_strict = is_strict
+        self.has_ignored = False  # whether a datagram was not authentic, which explains a later timeout
+        self._is_strict = is_strict  # whether a response must have a Message-Authenticator
 
     def datagram_received(self, data: bytes, addr: object) -> None:
         del addr  # The socket is connected.

@@ -1,4 +1,10 @@
-"""The service tokens and token roles of Vault or OpenBao, and the keys of their batch tokens.
+"""Imports the service tokens and token roles of Vault or OpenBao (the *source*), and the keys of their batch tokens.
+
+The source has two records for a service token: the token itself, and its lease, which has the expiry and the *terms* of a
+renewal. Both become one `TokenRecord`. A batch token has no record, so only the keys that decrypt it are imported.
+
+`with ctx.item(…)` surrounds the import of one object. If the block raises `Unsupported`, or the object cannot be converted,
+it undoes its writes, reports the object as skipped, and swallows the error (`importing/context.py`).
 
 A token that is being revoked, alone or with its auth method, or that has lost its lease, is imported as expired. So it is
 invalid from the start, and its children and leases are revoked after the import. A token whose parent no longer exists works
@@ -97,10 +103,11 @@ class _Parent(Struct, frozen=True):
 
 
 class _ServiceTokens:
-    """Imports those of one namespace.
+    """Imports the service tokens of one namespace.
 
     Attributes:
-        longest_ttl_seconds: of the tokens so far, which shows how high the source's `max_lease_ttl` was at least.
+        longest_ttl_seconds: of the tokens so far. The source's `max_lease_ttl` was at least this high, so its batch tokens
+            may live as long.
     """
 
     def __init__(self, ctx: MountImport) -> None:
@@ -112,6 +119,7 @@ class _ServiceTokens:
         self._leases = leases_of(ctx.view)
         self._parent = lru_cache(PARENTS_CACHED_MAX)(partial(_read_parent, ctx.run))
         skipped = ctx.namespace.skipped_mounts
+        # A mount is "tainted" while the source is disabling it, and revoking its tokens.
         self._revoked_paths = tuple(path for path, entry in skipped.items() if entry.get("tainted"))
         self._unrenewable_mounts: set[str] = set()
         self.longest_ttl_seconds = 0
@@ -125,7 +133,8 @@ class _ServiceTokens:
                 record = self._import(name, msgspec.convert(source.fields, StoredToken))
                 if not self._has_passed(record.expires_ns):
                     ctx.run.report.counts["tokens"] += 1
-                    root_count += record.is_root
+                    if record.is_root:
+                        root_count += 1
         if root_count:
             where = f' of the namespace "{self._namespace.path}"' if self._namespace_id else ""
             ctx.run.report.notices.append(
@@ -133,8 +142,8 @@ class _ServiceTokens:
             )
 
     def _import(self, name: str, token: StoredToken) -> TokenRecord:
-        if lack := _lack(token):
-            raise Unsupported(f"Conclave has no tokens with {lack}", _REPLACE)
+        if restriction := _unsupported_restriction(token):
+            raise Unsupported(f"Conclave has no tokens with {restriction}", _REPLACE)
         if namespace_id_in(token.id) != self._namespace_id:
             raise Unsupported("its text does not end with the id of its namespace", _REPLACE)
         lease = lease_of(self._namespace, name, token)
@@ -144,7 +153,8 @@ class _ServiceTokens:
         self._tokens.add(record)
         if record.lease_id:
             self._leases.add_imported(lease_of_token(record, lease.login_role if lease else ""))
-        if not record.is_root and record.policies != [RESPONSE_WRAPPING]:  # the maximum does not limit these
+        # `max_lease_ttl` does not limit root tokens and wrapping tokens, so their lifetimes say nothing about it.
+        if not record.is_root and record.policies != [RESPONSE_WRAPPING]:
             self.longest_ttl_seconds = max(self.longest_ttl_seconds, record.ttl_seconds)
         return record
 
@@ -232,7 +242,8 @@ class _ServiceTokens:
     def _login(self, token: StoredToken, terms: Terms) -> ImportedLogin | None:
         """Return what the token's auth method needs for a renewal; None if it cannot renew the token."""
         mount = self._namespace.mount_at(token.path)
-        if mount is self._ctx or token.policies == [RESPONSE_WRAPPING]:
+        is_from_token_method = mount is self._ctx  # This importer's own mount is auth/token/.
+        if is_from_token_method or token.policies == [RESPONSE_WRAPPING]:
             return ImportedLogin(token.meta or {})
         if mount is None:
             skipped = (path for path in self._namespace.skipped_mounts if token.path.startswith(path))
@@ -257,11 +268,11 @@ class _ServiceTokens:
 def _shown_path(source: Record) -> str:
     try:
         return f"accessors/{source.text('accessor')}"
-    except ValueError:  # its item fails in the same way
+    except ValueError:  # The record is malformed. Its import then fails, too, and is reported under this path.
         return "accessors/"
 
 
-def _lack(token: StoredToken) -> str:
+def _unsupported_restriction(token: StoredToken) -> str:
     """Return a restriction of a token that Conclave does not have; empty if there is none."""
     if token.inline_policy:
         return "an inline policy"
@@ -284,11 +295,12 @@ def _read_parent(run: Import, token_id: str) -> _Parent | None:
         return None
     token = decode_token(value)
     created_ns = _created_ns(token, lease_of(namespace, name, token))
-    return _Parent(name_of(token_id_in(token_id)), created_ns, token.parent, is_supported=not _lack(token))
+    is_supported = not _unsupported_restriction(token)
+    return _Parent(name_of(token_id_in(token_id)), created_ns, token.parent, is_supported=is_supported)
 
 
 def _created_ns(token: StoredToken, lease: StoredLease | None) -> int:
-    """Return the lease's exact time, within the second that the token shows."""
+    """Return when a token was created. Its own record has only the second, so its lease gives the time within that second."""
     second_ns = token.creation_time * NANOSECONDS
     if lease is None:
         return second_ns
@@ -317,7 +329,7 @@ def _keep_batch_keys(ctx: MountImport, seen_ttl_seconds: int) -> None:
 
 
 def _batch_ttls_seconds(run: Import) -> Iterator[int]:
-    """Yield the maximum lifetime of a batch token for each issuer."""
+    """Yield the maximum lifetime of a batch token for each issuer: auth mounts, and OIDC clients for their access tokens."""
     yield SOURCE_TTL_SECONDS_MAX
     for namespace in run.namespaces.values():
         yield from (each.mount.max_lease_ttl_seconds for each in namespace.mounts.values() if each.record.is_auth)

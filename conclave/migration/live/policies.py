@@ -1,4 +1,9 @@
-"""Copies the policies of a namespace. As in the import of a snapshot, a rule that Conclave cannot enforce denies its path."""
+"""Copies the policies of a namespace through the API, from a running Vault or OpenBao (the *source*) to the *target*.
+
+As in the import of a snapshot, a rule that Conclave cannot enforce denies its path. Entities, groups and auth mounts get
+new ids and accessors on the target. The `Copier` (`objects.py`) replaces those that it knows in a document. The report gets
+a note for each policy that may still behave differently.
+"""
 
 import re
 from functools import partial
@@ -17,18 +22,20 @@ from conclave.system.routes.whole import System
 _POLICY: Final = declared_kinds(System)["policies/acl"]
 _VAULTS_OWN: Final = RESERVED | {"control-group"}
 _RELAXATIONS: Final = ("allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates")
+"""Options of a policy on the source, which Conclave does not have."""
 _ID_TEMPLATE: Final = re.compile(r"\{\{\s*identity\.[^{}]*\.id\s*\}\}")
 _OWN_ENTITY: Final = re.compile(r"entity[_/]id/")
-"""In the built-in policies, where a new id does no harm."""
+"""Matches rules like the built-in one for `identity/entity/id/{{identity.entity.id}}`, in which a new id does no harm."""
 
 
 def copy_policies(copier: Copier, namespace: str) -> set[str] | None:
-    """Return the names of the source's policies that the target lacks; None if the token may not list them."""
+    """Copy the policies, and return the names of those that the target still lacks; None if the token may not list them."""
     kind = structs.replace(
         _POLICY,
         name="policies",
-        described=frozenset({"version", "modified", *_RELAXATIONS}),
+        described=frozenset({"version", "modified", *_RELAXATIONS}),  # fields of a read that are not copied
         prepare=partial(_prepare, set(copier.new_ids.values())),
+        # Check-and-set: a write replaces only the version that was read on the target. With -1, there must be none.
         options=lambda found: {"cas": found["version"] if found else -1},
     )
     folder = f"{namespace}sys/policies/acl/"
@@ -42,10 +49,13 @@ def copy_policies(copier: Copier, namespace: str) -> set[str] | None:
             missing.add(name)
             outcome.note("Entities and groups that name it lack its denials, too.", "Write it before clients log in.")
         copier.record(outcome, kind.name)
-    return missing if listed else None
+    return (
+        missing if listed else None
+    )  # Every namespace has built-in policies, so an empty list means that listing failed.
 
 
 def _prepare(new_ids: set[str], policy: Fields, outcome: Outcome) -> None:
+    """Make a policy's document enforceable, in place, and report what will differ. `new_ids` includes the new accessors."""
     text, problems = enforceable(policy["policy"])
     policy["policy"] = text
     for problem in problems:

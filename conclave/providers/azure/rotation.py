@@ -1,7 +1,11 @@
 """The change of the password of a mount's own application.
 
-1. The request stores the name of the new password, schedules a task, adds the password, and stores it.
-2. A minute later, the task logs in with the new password. Only if that succeeds does the mount use it.
+A mount logs in to Azure as an *application*, with a password (`client_secret`). An application can have several passwords at
+once, each with a `key_id`. So `rotate-root` adds a new one, and removes the old one only when the new one works:
+
+1. The request stores a `Rotation` with the name of the new password, and schedules a task. It then has Azure add the
+   password, and stores that in the `Rotation`.
+2. A minute later, the task logs in with the new password. Only if that succeeds does the mount use it: the *switch*.
 3. The task removes the old password, which it finds by its first characters. The application's other passwords stay.
 
 Each step is stored before the next, so a new leader continues. If the response with the password is lost, or an operator
@@ -61,9 +65,9 @@ class Rotation(Struct, frozen=True, array_like=True):
     began_ns: int
     account: Account  # with the old password
     expires_ns: int
-    object_id: str = ""  # an imported rotation has none
-    key_id: str = ""
-    secret: str = ""
+    object_id: str = ""  # of the application; an imported rotation has none
+    key_id: str = ""  # of the new password
+    secret: str = ""  # the new password; empty until Azure's response is stored
     old_key_id: str = ""  # set at the switch
 
     @property
@@ -72,13 +76,13 @@ class Rotation(Struct, frozen=True, array_like=True):
         return ROTATIONS + self.name
 
     def is_for(self, account: Account) -> bool:
-        """Tell whether it has a new password, and the mount still uses that or the old one."""
+        """Tell whether it can be completed: it has its new password, and the account still uses that or the old one."""
         is_unchanged = account.client_secret in {self.account.client_secret, self.secret}
         return bool(self.secret) and is_unchanged and _is_same_application(account, self.account)
 
 
 class _RootSecret(RootCredential):
-    """The lock, events and schedule that all rotations of a mount share."""
+    """The lock, events and schedule that all rotations of a mount share. `RootCredential` documents these methods."""
 
     secret_fields = ("client_secret",)
 
@@ -105,8 +109,9 @@ class _RootSecret(RootCredential):
 
     @override
     def check(self, ctx: Context) -> None:
-        account_of(ctx)
-        if not self.login(ctx)[1]:
+        account_of(ctx)  # This raises if the mount is not configured.
+        _, client_secret = self.login(ctx)
+        if not client_secret:
             raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
 
     @override
@@ -130,6 +135,7 @@ class _RootSecret(RootCredential):
         try:
             password = await add_password(azure, application.id, name, expires_ns)
         except InvalidRequest, NotReplicated, NotSent:
+            # Azure has added no password. After any other error it may have, so the rotation stays for the task to undo.
             await ctx.atomically(lambda step: _forget(step, rotation))
             raise
         added = structs.replace(rotation, key_id=password.key_id, secret=password.secret_text)
@@ -144,7 +150,8 @@ def _expiry_fault(storage: Storage, record: RootSchedule, times: Times) -> str:
     if account is None or not record.is_active:
         return ""
     gap_seconds = record.timing.period_seconds or parse_schedule(record.timing.schedule).longest_gap_seconds()
-    needed_seconds = gap_seconds + 2 * DELAY_NS // NANOSECONDS  # A password and its successor wait for their first use.
+    # A password must last for its own delay before its first use, for the gap, and for the delay of its successor.
+    needed_seconds = gap_seconds + 2 * DELAY_NS // NANOSECONDS
     if (account.root_password_ttl or PASSWORD_SECONDS) <= needed_seconds:
         return (
             "a rotated password would expire before the next rotation; set a shorter rotation_period or "
@@ -162,14 +169,16 @@ ROOT_SECRET: Final = _RootSecret(ROTATIONS, "azure/root-rotate", "config", subje
 
 
 def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
-    """Store a rotation, and schedule its task. A disabled mount may undo it, but must not remove the old password."""
+    """Store a rotation, and schedule its task."""
     step.storage.put(rotation.path, rotation)
+    # Only a cleanup still runs after its mount is disabled. A disabled mount may undo a rotation, but must not remove the
+    # old password. So the task is a cleanup only while it has no secret, and can do nothing but undo.
     step.schedule(rotation.path, step.now_ns + DELAY_NS, is_cleanup=not rotation.secret)
     return Response()
 
 
 async def run_root_task(ctx: MountContext, path: str) -> None:
-    """Run the task of the schedule, or of a rotation; that raises until the rotation is complete or undone."""
+    """Run the task of the schedule, or of a rotation. A rotation's task raises until it is complete or undone."""
     if path == ROOT_SECRET.schedule_task:
         await ROOT_SECRET.run_schedule(ctx)
         return
@@ -199,6 +208,7 @@ def retried_alone() -> Iterator[None]:
 
 
 async def _switch(ctx: MountContext, rotation: Rotation) -> None:
+    """Perform steps 2 and 3. A retry may find that the mount already uses the new password."""
     azure = Session(ctx, structs.replace(_current(ctx), client_secret=rotation.secret), resource="rotation")
     try:
         object_id = rotation.object_id or (await _own_application(azure)).id
@@ -206,7 +216,9 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
     except LoginRejected:
         listed = []
     if rotation.key_id not in [each.key_id for each in listed]:
-        if ctx.now_ns - rotation.began_ns < REPLICATION_NS or _current(ctx).client_secret == rotation.secret:
+        is_recent = ctx.now_ns - rotation.began_ns < REPLICATION_NS
+        # A password that the mount already uses is never undone.
+        if is_recent or _current(ctx).client_secret == rotation.secret:
             raise NotReplicated("Azure does not know the mount's new password yet")
         log.warning("a rotation is undone, because Azure rejects the new password", extra={"mount": ctx.mount.path})
         await _undo(ctx, rotation)
@@ -216,7 +228,7 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
     old_key_id = rotation.old_key_id or _key_id_of(rotation.account.client_secret, others)
     await ctx.atomically(lambda step: _use(step, structs.replace(rotation, old_key_id=old_key_id)))
     if old_key_id:
-        await await_backup(ctx)
+        await await_backup(ctx)  # Otherwise, a restore from the archive could have only the removed password.
         await remove_password(azure, object_id, old_key_id)
     elif others:
         log.warning(_OLD_STAYS, extra={"mount": ctx.mount.path})
@@ -245,6 +257,7 @@ def _use(step: MountContext, rotation: Rotation) -> None:
 
 
 async def _undo(ctx: MountContext, rotation: Rotation) -> None:
+    """Remove the new password. If the mount has moved to another application, log in with the rotation's old account."""
     current = _current(ctx)
     account = current if _is_same_application(current, rotation.account) else rotation.account
     azure = Session(ctx, account, resource="rotation")
@@ -256,6 +269,7 @@ async def _undo(ctx: MountContext, rotation: Rotation) -> None:
         else:
             is_removed = await remove_named_password(azure, object_id, rotation.name)
     except LoginRejected:
+        # Give up only on the credentials of a former application, and only once replication cannot explain the rejection.
         if is_recent or account is current:
             raise
         log.warning("cannot remove an unused password from Azure", extra={"display_name": rotation.name})

@@ -1,4 +1,8 @@
-"""Roles of an auth method at `role/{name}`, as jwt and kubernetes have them. Names are lower case."""
+"""Roles of an auth method at `role/{name}`, as jwt and kubernetes have them. Names are lower case.
+
+A method that inherits from `RoleMethod` gets the routes that read, list and delete its roles. It supplies `role_type`, which
+is the stored record, `role_fields`, and the route that writes a role.
+"""
 
 from collections.abc import Sequence
 from typing import Any, ClassVar, Final
@@ -13,7 +17,8 @@ from conclave.sdk.engine.reports import Reported, roles_in
 from conclave.sdk.engine.spellings import Spelling
 from conclave.sdk.errors import InvalidRequest, or_not_found
 
-ROLES: Final = Collection("role/{name}", "role", Struct, str.lower)  # Each method reads them as its `role_type`.
+# `Struct` is only a placeholder here: each method reads the records as its own `role_type`.
+ROLES: Final = Collection("role/{name}", "role", Struct, str.lower)
 role_path: Final = ROLES.path
 
 
@@ -21,6 +26,7 @@ class RoleMethod(Engine):
     """An auth method with roles. Each method declares how a role is written, since the fields are its own."""
 
     role_type: ClassVar[type[Struct]]
+    # `sdk/engine/base.py` describes the attributes below.
     has_roles = True
     spellings: ClassVar[Sequence[Spelling]] = (Spelling("role/{name}", str.lower),)
     recoverable: ClassVar[tuple[Recoverable, ...]] = (Recoverable("role/{name}"),)

@@ -35,23 +35,27 @@ def old_keys_expiry(node: CoreNode, view: StateView) -> str | None:
     until_ns = max(earlier_until_ns(view, keyring.active), imported_keys_until_ns(view))
     if until_ns == UNBOUNDED_NS:
         return UNKNOWN
+    if until_ns <= view.now_ns:
+        return None
     # The time is rounded up to a whole second.
-    return rfc3339(-(-view.to_wall(until_ns) // NANOSECONDS) * NANOSECONDS) if until_ns > view.now_ns else None
+    until_seconds = -(-view.to_wall(until_ns) // NANOSECONDS)
+    return rfc3339(until_seconds * NANOSECONDS)
 
 
 async def bound_unknown_terms(node: CoreNode, scope: Scope) -> None:
-    """Run until all key terms have their bounds."""
+    """Run until all key terms, the numbered keys of the keyring, have their bounds."""
     while not has_all_bounds(node.reading()):
-        if not await _estimate(node, scope):
+        is_committed = await _store_estimate(node, scope)
+        if not is_committed:
             await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _estimate(node: CoreNode, scope: Scope) -> bool:
+async def _store_estimate(node: CoreNode, scope: Scope) -> bool:
     root = node.reading()
     seconds = ASSUMED_SECONDS_MIN
     for namespace in chain([ROOT_NAMESPACE], root.namespaces.descendants(ROOT_NAMESPACE)):
         seconds = max(seconds, *_ttls_seconds(root.within(namespace)))
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Let requests run between two namespaces.
 
     def store(view: StateView) -> None:
         if not has_all_bounds(view):
@@ -62,7 +66,10 @@ async def _estimate(node: CoreNode, scope: Scope) -> bool:
 
 
 def _ttls_seconds(view: StateView) -> Iterator[int]:
-    """Yield the maximum lifetime of a batch token for each issuer in a namespace."""
+    """Yield the maximum lifetime of a batch token for each issuer in a namespace.
+
+    The issuers are the auth mounts, and the OIDC clients, whose access tokens are batch tokens, too.
+    """
     yield view.limits.max_lease_ttl_seconds
     for mount in view.router.mounts:
         if mount.is_auth:

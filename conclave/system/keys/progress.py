@@ -1,7 +1,15 @@
 """What a full rotation would end, and what is left of the last one; on the active node.
 
-Work that waits for people is a warning, and does not keep a rotation from being done. The exception is an authority that
-waits for a quorum: the old one still grants access.
+A *full rotation* (`sys/rotate/all`) replaces all keys, for example after a leak. It starts a new *epoch* of the keyring,
+which shuts out everybody who has only an earlier keyring. The rest happens in the background:
+
+* The records are encrypted again.
+* The *authority* is replaced, which signs the certificates that members show each other (`authority.py`).
+* Namespaces with a key of their own get a new one (`namespaces.py`).
+* Each archive gets a new *base*, a snapshot with the new keys.
+
+Work that waits for people, such as a sealed namespace, is a warning, and does not keep a rotation from being done. The
+exception is a new authority that waits for a quorum of members, because the old authority still grants access until then.
 
 `has_votes` is true for a cluster with Raft, and false for one on an external store.
 """
@@ -54,7 +62,8 @@ class Progress(Struct, frozen=True):
     Attributes:
         done: whether nothing is left but `warnings`; also if there has been no rotation.
         term: its first key term, or 0.
-        outdated: whether an epoch has followed, for example by new shares. Those whom that shut out may have its keys.
+        outdated: whether a later epoch has begun, for example with new key shares. The people whom that epoch shuts out may
+            have this rotation's keys.
         resumable: whether a client may wait for it instead of starting another. Namespaces and archives do not count:
             an unsealing or a failover can make them pending again, long afterwards.
     """
@@ -87,7 +96,7 @@ async def read_progress(vault: Vault, archives: Archives, *, has_votes: bool) ->
     if sealed:
         warnings.append(SEALED_NAMESPACES.format(names=_some(sealed)))
     for name, is_reachable in _absent_members(vault, has_votes=has_votes):
-        if name not in (*authority.awaited, *authority.left_behind):
+        if name not in (*authority.awaited, *authority.left_behind):  # The authority's status already names those.
             warnings.append(f"{name} is sealed; unseal it" if is_reachable else f"{name} is unreachable")
     is_running = percent < 100 or not authority.is_done
     is_outdated = last_full_epoch is not None and last_full_epoch != keyring.epochs[-1]

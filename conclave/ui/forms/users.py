@@ -1,4 +1,6 @@
-"""The users of all userpass methods. A user has no entity before its first login, so the lists of entities lack it.
+"""Finds the users of all userpass methods, for the pages and forms that list people.
+
+A user has no entity before its first login, so the lists of entities lack it.
 
 Only calls that the token is known to allow are made, so the audit log gets no denials.
 """
@@ -15,7 +17,7 @@ USERPASS: Final = "auth/userpass"
 METHODS_MAX: Final = 20
 """The methods whose users one page lists; each needs a call."""
 NAMES_MAX: Final = 5000
-"""Of one method. Its own page has all users."""
+"""The users that are listed for one method. The method's own page has all of them."""
 
 
 class User(NamedTuple):
@@ -34,7 +36,7 @@ class User(NamedTuple):
 
 class Users(NamedTuple):
     found: list[User]  # sorted by their labels
-    incomplete: list[Mount]  # the methods that may have further ones
+    incomplete: list[Mount]  # the methods that may have further users, beyond `METHODS_MAX` or `NAMES_MAX`
 
 
 def folder_of(mount: Mount) -> str:
@@ -56,7 +58,7 @@ async def search(ctx: PageContext, text: str = "") -> Users:
     users = []
     incomplete = listable[METHODS_MAX:]
     for mount in listable[:METHODS_MAX]:
-        with suppress(RequestError):  # One list that fails must not take the page away.
+        with suppress(RequestError):  # If one list fails, the page still shows the users of the other methods.
             listing = await ctx.api.listing(folder_of(mount), limit=NAMES_MAX)
             users += [User(mount, name) for name in listing.names]
             if listing.next_after:

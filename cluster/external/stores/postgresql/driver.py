@@ -1,4 +1,9 @@
-"""The store's calls, and the connections that they reuse."""
+"""The external store on PostgreSQL: its two calls, `read` and `swap`, and the pool of connections that they reuse.
+
+Each call runs one statement (`statements.py`) on a `Session`, which is one connection. The URL may name several hosts, and
+`hosts.py` finds the primary among them. A host on which a call has failed may be a deposed primary. So after a failure, all
+idle connections are closed, and the next call connects again and tries that host last.
+"""
 
 import asyncio
 from typing import Final, override
@@ -39,7 +44,9 @@ class PostgreSqlStore(Store):
         self._permits = asyncio.Semaphore(connections_max)
         self._idle_max = idle_connections_max
         self._idle: list[Session] = []
-        self._generation = 0  # A connection is not reused if the idle ones were closed during its call.
+        # This rises each time the idle connections are closed. A connection that was busy at that moment must not be
+        # reused either, so its call closes it when it finds a new generation.
+        self._generation = 0
 
     @override
     async def read(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
@@ -59,7 +66,7 @@ class PostgreSqlStore(Store):
             session = self._take_idle() or await self._hosts.connect()
             try:
                 rows = await session.run(statement)
-            except BaseException as error:
+            except BaseException as error:  # This includes a cancellation, which is raised again unchanged.
                 session.close()
                 self._hosts.try_last(session.host)
                 self._close_idle()

@@ -35,7 +35,7 @@ from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.key_pairs import ALGORITHMS, KeyPair, RetiredKey, new_pair
 
 RETIRED_MAX: Final = 50
-"""With this many published old keys, only the schedule rotates a key; it keeps about ten."""
+"""With this many published old keys, a request cannot add another. The schedule still can, but alone it keeps about ten."""
 _TASK: Final = "rotate/"
 
 
@@ -117,13 +117,17 @@ class KeyOperations(Engine):
 
 
 async def save_with_key(ctx: Context, build: Callable[[Context], Role | Client]) -> Step:
-    """Return the step that stores a role or client. The built-in key gets its pairs first, if this is its first use."""
+    """Return the step that stores a role or client, which `build` computes from the stored state.
+
+    The built-in key "default" has no pairs before its first use. They are then generated, and stored in an earlier step.
+    """
     key = Key.known(ctx, build(ctx).key)
     if not key.pairs:
-        await ctx.atomically(await _change(ctx, lambda step: Key.known(step, key.name)))
+        store_pairs = await _change(ctx, lambda step: Key.known(step, key.name))
+        await ctx.atomically(store_pairs)
 
     def save(step: Context) -> Response:
-        store_first_origin(step)
+        store_first_origin(step)  # the default start of issuers' URLs (`discovery.py`)
         return build(step).save(step)
 
     return save
@@ -186,11 +190,13 @@ def _configured(ctx: Context, name: str, body: WriteKey) -> Key:
         _check_lifetimes(ctx, key)
     if key.algorithm == before.algorithm:
         return key
+    # A new algorithm retires the pair that signs. The next pair has the old algorithm too, so `_change` must generate both.
     _check_capacity(ctx, key)
     return structs.replace(_retiring(ctx, key), pairs=[])
 
 
 def _check_lifetimes(ctx: Context, key: Key) -> None:
+    """Reject a `verification_ttl` that the tokens of a role or client with this key would outlive."""
     lifetimes = {
         "roles with a token ttl": (Role.known(ctx, name).ttl_seconds for name in key.users(ctx, Role)),
         "clients with an id_token_ttl": (

@@ -1,11 +1,14 @@
 """The named records of `identity/oidc`, in the storage of the mount.
 
-    oidc/<kind>/<name>
+There are six kinds (`KINDS`). A record can refer to others, as a role does to its key, and is then their *user*. `Named` has
+what all kinds share: finding, saving and deleting a record, and keeping the index of users.
+
+    oidc/<kind>/<name>                                                the record
     oidc/used/<kind>/<name>/<kind of its user>/<name of its user>     a record in use cannot be deleted
     oidc/client_id/<client id>                                        → the client's name
-    oidc/issuer, oidc/first-origin                                    the configured and the default start of issuers
+    oidc/issuer, oidc/first-origin                                    the configured and the default start of issuers' URLs
 
-The built-in records are stored only after their first change. New fields go last, with defaults.
+The built-in records (`_BUILT_IN`) are stored only after their first change. New fields go last, with defaults.
 """
 
 from collections.abc import Sequence
@@ -115,7 +118,7 @@ class Named(Struct, frozen=True, array_like=True):
         if len(self.references()) > REFERENCES_MAX:
             raise InvalidRequest(f"a {self.kind} refers to at most {REFERENCES_MAX} other records")
         for kind, name in self.references():
-            kind.known(ctx, name)
+            kind.known(ctx, name)  # This raises if the record is missing.
         old = before.index_paths() if before else set()
         new = self.index_paths()
         for path in sorted(old - new):
@@ -242,7 +245,7 @@ KINDS: Final[dict[str, type[Named]]] = {kind.kind: kind for kind in (Key, Role, 
 _BUILT_IN: Final[tuple[Named, ...]] = (
     Key(DEFAULT, allowed_client_ids=[ANY]),
     Provider(DEFAULT, allowed_client_ids=[ANY]),
-    Assignment(ALLOW_ALL, [ANY], [ANY]),
+    Assignment(ALLOW_ALL, entity_ids=[ANY], group_ids=[ANY]),
 )
 
 

@@ -6,7 +6,7 @@ An external key (`LinkedKey`) stays in an HSM or on another server, its *holder*
 So it builds an unsigned certificate, whose algorithm is then replaced before the holder signs the bytes.
 
 The name of an imported issuer, or of a certificate for `sign-self-issued`, may not be strict DER. The library cannot write
-such a name, so its original bytes (`exact_names`) are put into the encoded certificate in the same way.
+such a name, so the name's original bytes (`exact_names`) are also put into the encoded certificate before it is signed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -53,7 +53,7 @@ class Issued(Struct, frozen=True):
     der: bytes
 
     def store(self, ctx: Context, authority: str) -> None:
-        """Store it as a certificate of this authority."""
+        """Store it as a certificate of an authority: the issuers with one subject and key (`store/catalog.py`)."""
         record = StoredCertificate(self.not_after, authority, self.der)
         CERTIFICATES.put(ctx.storage, self.serial, record)
 
@@ -63,7 +63,7 @@ class Draft(Struct):
 
     serial: int
     subject: x509.Name
-    validity: tuple[int, int]
+    validity: tuple[int, int]  # not before, and not after; in seconds since 1970
     extensions: list[Extension]  # of two with the same OID, the later one counts
     issuer_name: x509.Name
     signing_key: SigningKey
@@ -74,7 +74,7 @@ class Draft(Struct):
         """Return the certificate for a key; `identifier` is its `key_identifier`, if that is known."""
         if not isinstance(self.signing_key, LinkedKey):
             return await ctx.in_thread(lambda: self.sign_at_once(key, identifier))
-        unsigned = self._built(key, identifier, None).tbs_certificate_bytes
+        unsigned = self._built(key, identifier, private=None).tbs_certificate_bytes
         content = with_members(unsigned, {_ALGORITHM_FIELD: der.algorithm(self.scheme), **self.exact_names})
         signed = der.signed(content, self.scheme, await signature(ctx, self.signing_key, self.scheme, content))
         return Issued(self.serial, *self.validity, signed)
@@ -90,13 +90,14 @@ class Draft(Struct):
 
     def _built(self, key: PublicKey, identifier: Extension | None, private: PrivateKey | None) -> x509.Certificate:
         listed = [identifier or key_identifier(key), *self.extensions]
+        not_before, not_after = self.validity
         builder = x509.CertificateBuilder(
             issuer_name=self.issuer_name,
             subject_name=self.subject,
             public_key=key,
             serial_number=self.serial,
-            not_valid_before=moment(self.validity[0]),
-            not_valid_after=moment(self.validity[1]),
+            not_valid_before=moment(not_before),
+            not_valid_after=moment(not_after),
             extensions=for_key(listed, key),
         )
         try:
@@ -117,15 +118,16 @@ def new_draft(
     """
     catalog_of(ctx.storage).check_constraints(issuer, subject, own)
     urls = locations_of(ctx.storage, issuer.id, issuer.settings)
+    _, not_after = validity
     return Draft(
-        serial_for(ctx, validity[1]),
-        subject,
-        validity,
-        [*own, *issuer.references(urls)],
-        issuer.subject,
-        signing_key_of(ctx.storage, issuer.key_id),
-        scheme_for(issuer.kind, role.signature_bits, role.use_pss),
-        {} if issuer.certificate.is_strict else {ISSUER_FIELD: issuer.certificate.subject_der},
+        serial=serial_for(ctx, not_after),
+        subject=subject,
+        validity=validity,
+        extensions=[*own, *issuer.references(urls)],
+        issuer_name=issuer.subject,
+        signing_key=signing_key_of(ctx.storage, issuer.key_id),
+        scheme=scheme_for(issuer.kind, role.signature_bits, role.use_pss),
+        exact_names={} if issuer.certificate.is_strict else {ISSUER_FIELD: issuer.certificate.subject_der},
     )
 
 
@@ -143,17 +145,17 @@ def serial_for(ctx: Context, not_after: int) -> int:
 
 
 def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:
-    """Return the fields of a response that describe a new certificate."""
-    issuing, *shown = [written_der(each.der, form) if form == "der" else each.pem for each in (issuer, *chain)]
+    """Return the fields of a response that describe a new certificate; `form` is the request's `format`."""
+    issuing, *ca_chain = [written_der(each.der, form) if form == "der" else each.pem for each in (issuer, *chain)]
     own = written_der(certificate.der, form)
     data: dict[str, Any] = {
-        "certificate": "\n".join([own, *shown]) if form == "pem_bundle" else own,
+        "certificate": "\n".join([own, *ca_chain]) if form == "pem_bundle" else own,
         "issuing_ca": issuing,
         "serial_number": serial_text(certificate.serial),
         "expiration": certificate.not_after,
     }
-    if shown:
-        data["ca_chain"] = shown
+    if ca_chain:
+        data["ca_chain"] = ca_chain
     return data
 
 

@@ -1,4 +1,10 @@
-"""The operations on existing issuers: list, read, change, revoke and delete."""
+"""The operations on existing issuers: list, read, change, revoke and delete.
+
+An *issuer* is a CA certificate with its settings. A mount's issuers are all in one record, the *catalog*
+(`store/catalog.py`). A write changes an `editable_catalog` in place, and then saves it. Issuers with the same subject and
+key form one *authority*, which has one CRL. An issuer's `parent` is the authority that has signed it, or empty if that is
+unknown.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -68,9 +74,11 @@ class IssuerOperations(Engine):
             "manual_chain": issuer.settings.manual_chain or None,
             "revoked": bool(issuer.revoked_ns),
         }
-        if catalog.external_ref(issuer):
+        if catalog.external_ref(issuer):  # Its key is in an HSM or on another server.
             data["crl_overdue"] = crl.is_overdue(ctx, issuer.authority)
-        return Response(data | revocation_times(issuer.revoked_ns) if issuer.revoked_ns else data)
+        if issuer.revoked_ns:
+            data |= revocation_times(issuer.revoked_ns)
+        return Response(data)
 
     @operation("issuer/{issuer_ref}", update=IssuerSettings)
     @hints(creates=False)
@@ -78,7 +86,7 @@ class IssuerOperations(Engine):
         """Replace the settings of an issuer; omitted fields, including its name, get their defaults, except restrictions."""
         catalog = editable_catalog(ctx.storage)
         issuer = catalog.issuer(issuer_ref)
-        if ctx.request.operation is not Operation.PATCH:
+        if ctx.request.operation is not Operation.PATCH:  # `patch_issuer` has already filled in all omitted fields.
             body = with_restrictions(ctx, body, _restrictions(issuer.settings))
         check_name(catalog.issuers, "issuer", body.issuer_name, issuer.id)
         body.check(has_templates=body.enable_aia_url_templating)
@@ -127,7 +135,8 @@ class IssuerOperations(Engine):
             if issuer.parent and earlier_revocation(ctx, serial, issuer.parent) is None:
                 record_revocation(ctx, serial, issuer.not_after, issuer.parent)
                 crl.refresh(ctx, [issuer.parent])
-        if catalog.representative(issuer.parent, CRL_SIGNING) is None:
+        parent_crl_signer = catalog.representative(issuer.parent, CRL_SIGNING)
+        if parent_crl_signer is None:
             ctx.warn("this mount does not sign the CRL of the issuer's parent; revoke the issuer there as well")
         elif crl.external_ref(ctx, issuer.parent) and crl.is_overdue(ctx, issuer.parent):
             ctx.warn(OVERDUE)
@@ -170,7 +179,10 @@ def public_data(catalog: Catalog, issuer: Issuer) -> dict[str, Any]:
 
 
 def _restrictions(stored: IssuerSettings) -> dict[str, Any]:
-    """Return the settings whose defaults can allow more. That of `usage` would let a retired issuer sign again."""
+    """Return the stored settings that a write keeps if it omits them, because their defaults could allow more.
+
+    For example, the default of `usage` would let a retired issuer sign again.
+    """
     names = ["usage"]
     if stored.leaf_not_after_behavior == "always_enforce_err":
         names.append("leaf_not_after_behavior")
@@ -198,6 +210,7 @@ def _manual_chain(catalog: Catalog, issuer: Issuer, references: Sequence[str]) -
 
 
 def _algorithm(issuer: Issuer, name: str) -> str:
+    """Return the proper spelling of a signature algorithm that fits the issuer's key; empty if none is named."""
     fitting = {each.lower(): each for each, scheme in SCHEMES.items() if scheme.fits(issuer.kind)}
     if name and name.lower() not in fitting:
         raise InvalidRequest(

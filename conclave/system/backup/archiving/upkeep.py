@@ -1,13 +1,19 @@
 """Keeps the status of an archive true to its objects, and deletes the old ones.
 
+An archive is a continuous backup in a bucket or directory. Its objects are *bases*, which are snapshots, and numbered
+*segments* with the log entries that follow. The *head* is the last stored segment; `writer.py` defines the other terms.
+Objects can be lost without the writer's knowledge, so regular *inspections* find out which times can still be restored:
+
     due, or a new base ▸ list ▸ sample ▸ survey ▸ publish the periods ▸ ask for a reset if the newest is lost ▸ retention
 
-Each inspection lists all bases, the newest segments, and the oldest of a bucket, which a lifecycle expires. The others take
-turns if they exceed `PAGES_MAX`; the status then tells the age of the oldest turn.
+*Sampling* tries to read the bases. The *survey* finds the *periods*: each is a base with the segments that name it. A period
+is *whole* if none of its objects is missing. If the newest period is not whole, the archive needs a *reset*, which is a new
+base that depends on nothing earlier. A *denial* is a read that the store has refused.
 
-A *turn* lists the next pages of those other segments, and a *round* of turns lists them all. The *survey* then finds the
-*periods*: each is a base with the segments that name it. A period is *whole* if none of its objects is missing. If the newest
-period is not whole, the archive needs a *reset*, which is a new base that depends on nothing earlier (`writer.py`).
+Listing a long archive takes many pages. Each inspection lists all bases, the newest segments, and the oldest segments of a
+bucket, which the bucket's lifecycle rule may expire. If the other segments exceed the budget (`PAGES_MAX`), an inspection
+lists only their next pages, which is a *turn*. A *round* of turns lists them all. The status tells the age of the oldest
+turn.
 """
 
 import logging
@@ -34,11 +40,11 @@ from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, failure
 log = logging.getLogger(__name__)
 
 PAGES_MAX: Final = 12
-"""Of one inspection while the cluster is idle; enough for a week with a heartbeat each minute."""
+"""The pages that one inspection may list while the cluster is idle; enough for a week with a heartbeat each minute."""
 BUSY_PAGES_MAX: Final = 60
 """Each new segment allows one more page, up to this. A request for the status allows all of them until the round ends."""
 HEARTBEATS_MAX: Final = 3
-"""This many new segments do not make a cluster busy."""
+"""This many new segments do not make a cluster busy, because an idle one also writes segments, its heartbeats."""
 INSPECTION_SECONDS_MIN: Final = 20.0
 INSPECTION_SECONDS_MAX: Final = 50.0
 SECONDS_PER_PAGE: Final = 5.0
@@ -83,16 +89,16 @@ class Upkeep:
         self._has_readers = has_readers
         self._failed_resets = Failures(status.settings, monotonic_seconds)
         self._inspected: Header | None = None  # the head at the last inspection
-        self._whole_base: Base | None = None  # the last one that was the newest, and whole
-        self._damaged_base: Base | None = None
+        self._whole_base: Base | None = None  # the head's base at the last inspection that found its period whole
+        self._damaged_base: Base | None = None  # that of the last failed verification
         self._retained_base: Base | None = None  # the newest one at the last retention
         # These three are times of the monotonic clock.
         self._inspection_due_seconds = -math.inf
         self._retention_retry_seconds = -math.inf
         self._history_fault_end_seconds = -math.inf
         self._older_after = 0  # the segment number after which the next turn starts; 0 starts a new round
-        self._turns: dict[int, float] = {}  # when each began, by its last number
-        self._can_hurry = False  # whether the last turn was shorter than it may be
+        self._turns: dict[int, float] = {}  # when each turn began, by the last segment number that it has listed
+        self._can_hurry = False  # whether the last turn had fewer pages than a request for the status allows
         self._failed_retentions = 0
         self._lost: list[tuple[int, int]] = []  # the times that the fault `OLDER_LOST` is about
         self._logged_gaps: set[tuple[int, int]] = set()
@@ -101,7 +107,9 @@ class Upkeep:
         """Update the status, if that is due; raises `ObjectStoreError`."""
         status = self._status
         if status.head and self._inspected is None and status.head.number > PAGE_NAMES_MAX:
-            await self._inspect(status.head, is_due=False)  # The newest times need not wait for a long listing.
+            # An inspection that is not due lists only the newest segments. So the first status need not wait for the
+            # long listing that follows.
+            await self._inspect(status.head, is_due=False)
         is_hurried = status.is_requested and self._can_hurry
         is_due = self._now_seconds() >= self._inspection_due_seconds or is_hurried
         head = status.head or self._inspected  # An emptied archive has none until its reset is stored.
@@ -149,7 +157,9 @@ class Upkeep:
         status.lost_base = None if is_whole else head.base
         status.warnings = survey.warnings if self.is_listed else [UNCHECKED]
         status.listed_seconds = min(self._turns.values(), default=None)
-        offered = Times(status.readable(survey.restorable(status.whole_periods)))  # Cold or unreadable is not lost.
+        # These are the times that the status has offered so far, so they must be taken before `note_survey`. Periods in
+        # cold storage or with an unreadable base are left out, because they are not lost.
+        offered = Times(status.readable(survey.restorable(status.whole_periods)))
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
         can_judge_older = is_whole and not survey.denials
         self._report_older_losses(offered if can_judge_older else Times([]))
@@ -176,7 +186,11 @@ class Upkeep:
         return periods
 
     def _note_base(self, base: Base, *, is_whole: bool) -> None:
-        """Remember the current base if its period is whole; otherwise, count new damage that a reset has not prevented."""
+        """Remember the current base if its period is whole.
+
+        Otherwise, count a failed reset if the period has never been whole, or if the store denies reads. Known damage does
+        not count again. After too many failures, `_start_again` stops asking for resets.
+        """
         if is_whole:
             self._whole_base = base
             return
@@ -188,20 +202,27 @@ class Upkeep:
         if self.is_damaged(head.base):
             await self._start_again(head)
             return
+        # The tip is the last segment that this writer has made. A later one in the archive comes from another writer.
         tip = self._chain.tip
         if tip and self._survey.ends[-1].number > tip.header.number:
             self._chain.forget_end()
             await self._flush()  # The writer then finds out whose segment that is.
 
     def _report_older_losses(self, offered: Times) -> None:
-        """Fail for one interval after offered times have become a gap. A new base then verifies the newest times."""
+        """Set the fault "history" if times that the status has offered for a restore are now in a gap.
+
+        This also asks for an early base, which verifies the newest times. The fault ends after the archive's `interval`, or
+        when the lost times are no longer in a gap.
+        """
         status = self._status
         gaps = self._status.gaps
-        if status.settings.is_append_only:  # A lifecycle expires whole days, late and in any order.
+        if status.settings.is_append_only:
+            # The bucket's lifecycle rule expires whole days, late and in any order. So a gap in the oldest two days is no
+            # loss, unless it reaches into the newest day.
             expiring_ns = min(status.oldest_ns + 2 * DAY_NS, status.newest_ns - DAY_NS)
             gaps = [(since_ns, until_ns) for since_ns, until_ns in gaps if until_ns > expiring_ns]
         lost = _overlaps(gaps, offered.ranges)
-        if lost and not status.faults.get("verification"):  # That fault has had its own base.
+        if lost and not status.faults.get("verification"):  # A failed verification already causes a new base.
             if not status.faults.get("history"):
                 self.wants_base = True
             status.faults["history"] = OLDER_LOST
@@ -229,7 +250,7 @@ class Upkeep:
         fits_budget = len(self._survey.listing) < budget_pages * PAGE_NAMES_MAX
         if is_due and (not self.is_listed or fits_budget):
             self._can_hurry = False
-            await self._take_turn(0, math.inf)
+            await self._take_turn(after=0, pages_max=math.inf)
             return
         first = self._first_of_newest(head, previous_head, budget_pages)
         await self._survey.list_segments(first - 1)
@@ -256,9 +277,9 @@ class Upkeep:
 
     async def _list_older(self, pages_left: int) -> None:
         """List the oldest page of a bucket, unless the next turn starts there anyway. Then take that turn."""
-        # In a directory, even one page reads all names.
+        # A directory ("file:") is left out, because there even one page has to read all names.
         if self._older_after and not self._chain.archive.store.url().startswith("file:"):
-            await self._survey.list_segments(0, 1)
+            await self._survey.list_segments(after=0, pages_max=1)
             pages_left -= 1
         await self._take_turn(self._older_after, pages_left)
 
@@ -282,14 +303,16 @@ class Upkeep:
         if self._failed_resets.are_too_many:
             status.faults["verification"] = IN_VAIN
             return
-        # A heartbeat keeps the lost numbers from being used again, so their objects can return. It must not bury a claim.
+        # First write a heartbeat, a segment without changes. It keeps the numbers of the lost segments from being used
+        # again, so that their objects can return. But if another cluster has claimed the archive with the last segment,
+        # no segment of this one may follow that claim.
         ends_with_other_owner = bool(ends) and ends[-1].owner != head.owner
         if not chain.is_broken and not ends_with_other_owner:
             await self._flush()
         if status.faults.get("verification") == IN_VAIN:
             status.faults["verification"] = LOST
         if chain.tip and chain.tip.header.base == head.base:
-            chain.is_broken = True
+            chain.is_broken = True  # This makes the writer reset the archive.
 
     def _is_retention_due(self, base: Base) -> bool:
         is_current = self._has_inspected(base) and not self.is_damaged(base)
@@ -300,21 +323,25 @@ class Upkeep:
         status = self._status
         survey = self._survey
         status.inherited_retention = inherited_retention(survey.ends, status.settings)
-        if status.inherited_retention:  # The archiver stores it, which starts a new writer.
+        # This cluster's `retain` would delete backups of a previous primary. The archiver stores the inherited value in
+        # the archive's settings instead, which starts a new writer.
+        if status.inherited_retention:
             _, retain = status.inherited_retention
             log.warning("keeping the previous primary's backups; check retain", extra={"retain": retain})
             return
+        # `first` is the number of the first segment to keep: 0 if all periods stay, and None if nothing may be deleted.
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
         if first is not None and survey.ends[-1].base == head.base and not survey.has_younger_denial(first):
             kept = [it for it in survey.restorable(survey.periods) if it.base.segment >= first]
-            status.note_survey(kept, 0 if first else survey.lost_since_ns, {})
+            # The status stops offering the old periods before their objects are deleted.
+            status.note_survey(kept, lost_since_ns=0 if first else survey.lost_since_ns, written={})
             try:
                 await delete_old(self._chain.archive, survey, first)
             except ObjectStoreError:
                 self._failed_retentions += 1
                 pause_seconds = backoff_seconds(self._failed_retentions, LOOK_SECONDS, RETRY_SECONDS, jitter=0)
                 self._retention_retry_seconds = self._now_seconds() + pause_seconds
-                status.note_survey(await survey.find_periods(), 0, {})
+                status.note_survey(await survey.find_periods(), lost_since_ns=0, written={})
                 raise
         self._retained_base = head.base
         self._failed_retentions = 0

@@ -1,7 +1,11 @@
 """Which objects are findings, and how the API describes them. Pure.
 
-An object is unused only if the records prove it: reads were recorded during the whole period, it has existed that long, and
-its last recorded use, plus the resolution, is before the period.
+A *finding* is a row of a report, such as an expired secret or an unused role. `survey.py` walks through the stored objects,
+and calls the `of_…` function for each. A time of 0 means that there is none.
+
+An object is unused only if the records prove it for the whole period (`unused_for_seconds`): reads were recorded that long,
+the object has existed that long, and it cannot have been used since. After a recorded use, further ones are not recorded for
+a time, the *resolution*. So the last use may have been as late as the recorded one plus the resolution (`UseTimes.until_ns`).
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,6 +29,7 @@ class Criteria(Struct, frozen=True):
     """What to report.
 
     Attributes:
+        recording_since_ns: since when reads have been recorded; 0 if they are not.
         prefix: of the paths, which start with the mount.
         owner: only secrets with this owner, in folded case; empty for all objects.
     """
@@ -74,10 +79,20 @@ def of_stored(criteria: Criteria, place: Place, facts: Facts, times: UseTimes, *
     now_ns = criteria.now_ns
 
     def found(kind: Kind, detail: str, *, due_ns: int = 0, since_ns: int = 0) -> Finding:
-        return Finding(kind, *place, "", facts.owner, shown(due_ns), shown(times.used_ns), shown(since_ns), detail)
+        return Finding(
+            kind,
+            place.path,
+            place.mount,
+            owner=facts.owner,
+            due_time=shown(due_ns),
+            last_used_time=shown(times.used_ns),
+            unused_since=shown(since_ns),
+            detail=detail,
+        )
 
     if 0 < facts.deleted_ns <= now_ns:
         return
+    # A deletion that is scheduled for later counts as an expiry. The earlier of the two times applies.
     expires_ns = min(filter(None, (facts.expires_ns, facts.deleted_ns)), default=0)
     if 0 < expires_ns <= now_ns:
         yield found(Kind.EXPIRED_SECRET, f"expired at {shown(expires_ns)}", due_ns=expires_ns)
@@ -101,6 +116,7 @@ def of_stored(criteria: Criteria, place: Place, facts: Facts, times: UseTimes, *
 
 def of_root_schedule(place: Place, record: RootSchedule, times: Times) -> Iterator[Finding]:
     """Yield the finding about a mount's own credential, if its rotation has failed or is late."""
+    # A rotation is late only after `SWITCH_SECONDS`, the time that it may take to switch to its new secret.
     if record.is_active and (record.has_failed or record.due_ns(times) + SWITCH_SECONDS * NANOSECONDS <= times.now_ns):
         due = shown(times.to_wall(record.due_ns(times)))
         detail = f"rotation has failed; due at {due}" if record.has_failed else f"rotation was due at {due}"
@@ -119,14 +135,17 @@ def of_certificate(criteria: Criteria, place: Place, certificate: Expiring) -> F
 def of_root_token(place: Place, token: TokenRecord, view: StateView) -> Finding:
     """Return the finding about a valid root token."""
     due = shown(view.to_wall(token.by_wall_clock(view).expires_ns))
-    detail = f"created at {shown(view.to_wall(token.created_ns, token.arrived_ns))}; " + (
-        f"expires at {due}" if due else "never expires"
-    )
+    created = shown(view.to_wall(token.created_ns, token.arrived_ns))
+    expiry = f"expires at {due}" if due else "never expires"
+    detail = f"created at {created}; {expiry}"
     return Finding(Kind.ROOT_TOKEN, *place, token.display_name, due_time=due, detail=detail)
 
 
 def of_risks(place: Place, risks: Iterable[Risk]) -> list[Finding]:
-    """Return the finding about an object's unsafe settings, if it has any. A cursor cannot tell two of one kind apart."""
+    """Return the finding about an object's unsafe settings, if it has any.
+
+    All risks share one finding, because the cursor of a page cannot point between two findings of one kind and object.
+    """
     path = place.path.removeprefix(place.mount)
     details = [f"{each.problem}; run `{each.command(place.mount, path)}`" for each in risks]
     return [Finding(Kind.UNSAFE, *place, detail=". Also, ".join(details))] if details else []

@@ -1,6 +1,8 @@
 """sys/reports/findings and sys/reports/config.
 
-Every valid token may read the findings, because they are limited to the objects that it could list and read.
+A *finding* is a row of a report, such as an expired secret or an unused role. These routes check the fields, and
+`events/reports/survey.py` does the search. Every valid token may read the findings (`is_granted`), because they are limited
+to the objects that it could list and read.
 """
 
 from dataclasses import dataclass
@@ -40,6 +42,7 @@ NOT_RECORDED: Final = (
     "An operator can turn that on: conclave write sys/reports/config record_reads=true"
 )
 _MEMBERS: Final = "sys/storage/raft/members"
+"""A token that may read this path may also learn whether there is a recent backup."""
 
 
 class ReportFields(Struct):
@@ -94,7 +97,7 @@ class ReportOperations:
     """The reports' part of `sys/`."""
 
     node: LocalNode
-    unlisted = ("reports/findings",)
+    unlisted = ("reports/findings",)  # The web interface does not offer this path among the generic ones.
 
     @operation("reports/findings", read=ReportFields, is_granted=True, works=Works.IN_NAMESPACES)
     def report_findings(self, ctx: RequestContext, body: ReportFields) -> Later:
@@ -107,16 +110,17 @@ class ReportOperations:
         if kinds & UNUSED_KINDS:
             _warn_of_recording(ctx, settings)
         criteria = Criteria(
-            settings.knowable(kinds),
-            ctx.wall_ns,
-            settings.recording_since_ns,
-            settings.unused_for_seconds,
-            settings.expires_within_seconds,
+            kinds=settings.knowable(kinds),  # without the unused objects, unless reads are recorded
+            now_ns=ctx.wall_ns,
+            recording_since_ns=settings.recording_since_ns,
+            unused_for_seconds=settings.unused_for_seconds,
+            expires_within_seconds=settings.expires_within_seconds,
             prefix=clean_value(body.path).lstrip("/"),
             owner=clean_value(body.owner).casefold(),
         )
         backup = _backup_fields(ctx, node, body)
         page = Page(body.after, body.limit or FINDINGS_DEFAULT)
+        # The survey takes many steps on the committed state. It checks the token's permissions with a context of that state.
         committed = node.reading().within(ctx.view.namespace)
         client = RequestContext(ctx.plan, ctx.request, committed, ctx.token_record, ctx.runtime)
         survey = Survey(node, committed, criteria, client)
@@ -155,6 +159,7 @@ class ReportOperations:
         del durations["record_reads"]
         settings = _changed(read_settings(ctx.view), **durations)
         if body.record_reads is not None:
+            # Only the start of the recording is stored, and 0 turns it off. A running recording keeps its start.
             since_ns = (settings.recording_since_ns or ctx.wall_ns) if body.record_reads else 0
             settings = structs.replace(settings, recording_since_ns=since_ns)
         write_settings(ctx.view, settings)
@@ -166,7 +171,7 @@ def _kinds(body: ReportFields) -> frozenset[Kind]:
         kinds = frozenset(Kind(clean_value(each).lower()) for each in body.kind) or frozenset(Kind)
     except ValueError:
         raise InvalidRequest(f"kind must be one of {', '.join(Kind)}") from None
-    if clean_value(body.owner):  # only secrets have one
+    if clean_value(body.owner):  # Only secrets have an owner.
         return kinds - {Kind.EXPIRING_CERTIFICATE, Kind.UNUSED_ROLE, Kind.ROOT_TOKEN, Kind.INCOMPATIBLE, Kind.UNSAFE}
     return kinds
 
@@ -184,6 +189,7 @@ def _backup_fields(ctx: RequestContext, node: LocalNode, body: ReportFields) -> 
 
 
 def _changed(settings: ReportSettings, **durations: int | None) -> ReportSettings:
+    """Return the settings with the durations that are not None. The API's `unused_for` sets `unused_for_seconds`."""
     given = {f"{name}_seconds": seconds for name, seconds in durations.items() if seconds is not None}
     return structs.replace(settings, **given)
 

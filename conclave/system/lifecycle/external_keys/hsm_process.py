@@ -1,6 +1,15 @@
-"""The process that loads a PKCS#11 library. Its standard input is a socket: `Login` twice, then calls. Each gets a `Result`.
+"""The child process that loads a PKCS#11 library, and uses the keys of an HSM for its node (`hsm.py`).
 
-It looks a key up for each call, because an old handle can name another key. Source: PKCS #11 version 3.2.
+A vendor's library can hang or crash, so it runs in a process that the node can replace. In PKCS#11, a *token* is the device
+with the keys, and a *mechanism* is an algorithm. A few wrong PINs lock a token.
+
+The standard input is a socket to the node. Each message gets one `Result` (`calls.py` has the messages, and the faults):
+
+1. A `Login` finds the token. The result identifies that token, so that the node can let its processes log in one at a time.
+2. The same `Login` comes again when it is this process's turn, and logs in.
+3. Any number of `Call`s follow.
+
+The process looks a key up for each call, because an old handle can name another key. Source: PKCS #11 version 3.2.
 """
 
 import contextlib
@@ -52,7 +61,7 @@ _MAY_LOCK: Final = "the PIN is locked, or another attempt could lock it; check i
 _LAST_ATTEMPT: Final = TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED
 _ED25519_BYTES: Final = 32
 _EC_POINT_BYTES: Final = (57, 65, 97, 133)
-"""Of P-224 to P-521. Most tokens wrap a point in an octet string, and only the length shows that."""
+"""The lengths of a bare point on P-224 to P-521. Most tokens wrap a point in an octet string; only the length shows that."""
 _CIPHERTEXT_BYTES_MIN: Final = 28
 """A nonce and a tag."""
 
@@ -75,12 +84,13 @@ def main() -> None:
         login = msgpack.decode(_receive(), type=Login)
         try:
             token = stack.enter_context(found_token(login.path, login.slot, login.label, login.serial))
-            # The node sends the login again when no other process logs in to this token. Its flags may be new by then.
+            # Another process may try a PIN before this one's turn comes. So `get_token` reads the token's flags again.
             node.sendall(framed(Result(token.serial + token.label.encode())))
             login = msgpack.decode(_receive(), type=Login)
             session = _log_in(token.slot.get_token(), login)
         except RuntimeError as error:  # the base of the library's errors
-            session = Result(str(error).encode(errors="replace"), "session", f"cannot log in: {_cause(error)}")
+            message = str(error).encode(errors="replace")
+            session = Result(data=message, fault="session", reason=f"cannot log in: {_cause(error)}")
         if isinstance(session, Result):
             node.sendall(framed(session))
             return
@@ -90,7 +100,11 @@ def main() -> None:
 
 
 def _log_in(token: Any, login: Login) -> Any:
-    """Return a session, or a `Result` with the fault. The last attempt is left to the seal, which may share the PIN."""
+    """Return a session, or a `Result` with the fault.
+
+    This never uses the last attempt before the PIN locks, because the node's seal may need the same PIN. A PIN that some
+    token has already rejected is not even tried once this token has counted a wrong attempt.
+    """
     if not login.pin:
         return token.open()
     if token.flags & _LAST_ATTEMPT or (login.is_pin_suspect and TokenFlag.USER_PIN_COUNT_LOW in token.flags):
@@ -106,7 +120,7 @@ def _serve(node: socket.socket, first: Any, login: Login) -> None:
     session = first
     while True:
         result = _result(session, login, msgpack.decode(_receive(), type=Call))
-        if result.fault not in ("", "pin", "session"):
+        if result.fault in ("call", "key", "unclear"):
             with contextlib.suppress(pkcs11.PKCS11Error):  # Some tokens have only one session.
                 if session is not first:
                     session.close()
@@ -118,7 +132,7 @@ def _serve(node: socket.socket, first: Any, login: Login) -> None:
 
 def _receive() -> bytes:
     """Wait for a message. The alarm ends a process that hangs after its node has died."""
-    signal.alarm(0)
+    signal.alarm(0)  # Waiting for the node has no time limit, but the work on its message has.
     length = int.from_bytes(sys.stdin.buffer.read(LENGTH_BYTES))
     message = sys.stdin.buffer.read(length)
     signal.alarm(2 * LOGIN_SECONDS_MAX)
@@ -139,7 +153,8 @@ def _result(session: Any, login: Login, call: Call) -> Result:
 
 
 def _fault(error: Exception, call: Call) -> Fault:
-    if isinstance(error, _OF_PIN) or isinstance(error.__context__, _OF_PIN):  # Ending the operation can fail, too.
+    # After a rejected PIN, ending the operation can fail, too. The PIN's error is then only the context of the later one.
+    if isinstance(error, _OF_PIN) or isinstance(error.__context__, _OF_PIN):
         return "pin"
     if isinstance(error, _OF_CONNECTION):
         return "session"
@@ -154,7 +169,7 @@ def _is_logged_in(session: Any, login: Login) -> bool:
     """Tell whether the session works, and still has its login. Only a user who is logged in sees private objects."""
     try:
         with contextlib.suppress(pkcs11.RandomNoRNG, pkcs11.FunctionNotSupported):
-            session.generate_random(8)
+            session.generate_random(8)  # This only tests the session.
         return not login.pin or any(True for _ in session.get_objects({Attribute.PRIVATE: True}))
     except pkcs11.PKCS11Error:
         return False
@@ -233,6 +248,8 @@ def _find(session: Any, key: KeySettings, kind: ObjectClass) -> Any:
 
 
 def _check_use(key: Any, call: Call, mechanism: Mechanism | None, ability: str) -> None:
+    # The library gives a key the methods "sign", "encrypt" and "decrypt" only if its attributes allow these. `mechanism`
+    # is None if the key's type has none for the call.
     if mechanism is None or not hasattr(key, ability):
         raise _Unfit(f"the key cannot {ability}")
     if call.key.mechanism_number not in (None, mechanism):

@@ -1,9 +1,21 @@
 """Keeps an external key from revealing or forging what a seal has encrypted with the same key. Pure. See ADR 0050.
 
-No node knows the keys of all seals: retired ones open old backups, and other clusters share the holder. But every seal
-encrypts a value of the same form. Users' values of that form get a suffix before they go to the holder, and one without
-the suffix is never returned. Both plugins use authenticated encryption or OAEP, so nobody can add it to a ciphertext.
-Each owner has its own suffix, because a seal may encrypt through an external key of another cluster.
+An *external key* stays with its *holder*: an HSM, or the transit engine of another server. An automatic seal may use the same
+key to encrypt a cluster's unseal key. A user of the external key could then decrypt that unseal key from a backup.
+
+A list of the seals' keys cannot prevent this, because no node knows them all: retired seals still open old backups, and
+other clusters share the holder. But every seal encrypts a value of the same form (`_SEALED`). So `service.py` goes by the
+plaintext:
+
+* A user's value of that form gets a suffix before the holder encrypts it, and loses the suffix after the decryption.
+* A decrypted value of that form without the suffix is never returned, because a seal may have encrypted it.
+
+Both kinds of holders use authenticated encryption or OAEP, so nobody can add the suffix to an existing ciphertext. The
+configuration's `non_seal_keys` exempts keys that no seal has ever used.
+
+A seal may also encrypt through a transit key of another cluster that is itself an external key. Its unseal key then has a
+suffix, too. So each *owner*, such as one version of a transit key, has a suffix of its own, and gets only values with that
+one.
 """
 
 import re
@@ -19,6 +31,7 @@ _LABEL: Final = b";conclave-data-1"
 _SEALED: Final = re.compile(rb'.{32}|\["[A-Za-z0-9+/]{43}="\]', re.DOTALL)
 """A key of 256 bits; Vault and OpenBao also store their root key as JSON."""
 _SUFFIXED: Final = re.compile(rb"(?:%b)(?:%b.{16})+" % (_SEALED.pattern, _LABEL), re.DOTALL)
+"""Such a key with one or more suffixes. Each is `_LABEL` and 16 bytes of a hash of the owner."""
 _LOCATION: Final = ("address", "tls_server_name", "namespace", "mount_path", "lib", "slot", "serial", "token_label")
 
 
@@ -28,12 +41,15 @@ def may_be_sealed(plaintext: bytes) -> bool:
 
 
 def has_suffix(plaintext: bytes) -> bool:
-    """Whether it is such a value with one or more suffixes. Encryption adds one more, so that decryption can remove one."""
+    """Whether a value has the seals' form, followed by one or more suffixes.
+
+    Decryption removes one suffix from such a value. So if a user's own value looks like this, encryption must add another.
+    """
     return _SUFFIXED.fullmatch(plaintext) is not None
 
 
 def suffix_of(owner: bytes) -> bytes:
-    """Return the suffix for an owner's secret."""
+    """Return the suffix of an owner; `owner` is a random secret that it has stored."""
     return _LABEL + blake2b(owner, digest_size=SUFFIX_BYTES - len(_LABEL), person=_LABEL).digest()
 
 

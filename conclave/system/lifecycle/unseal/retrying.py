@@ -1,4 +1,7 @@
-"""Background work that depends on a key service: repeated after failures, with one log line per cause and minute."""
+"""Background work that depends on a key service: repeated after failures, with one log line per cause and minute.
+
+A *key service* is the external system of an automatic seal, such as a cloud's KMS or an HSM.
+"""
 
 import asyncio
 import contextlib
@@ -55,6 +58,7 @@ class Retrying:
 
     async def _repeat(self) -> None:
         failures = 0
+        pause_seconds: float | None  # None waits for `wake` without a limit
         while True:
             self._woken.clear()
             try:
@@ -62,17 +66,18 @@ class Retrying:
             except (RequestError, ClusterError, StorageError, OSError) as error:
                 self._failed(error)
                 failures += 1
-                retry_seconds = backoff_seconds(failures, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
+                pause_seconds = backoff_seconds(failures, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
             else:
                 self.fault = ""
                 failures = 0
-                retry_seconds = 0.0
+                pause_seconds = self._interval_seconds
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(retry_seconds or self._interval_seconds):
+                async with asyncio.timeout(pause_seconds):
                     await self._woken.wait()
 
     def _failed(self, error: Exception) -> None:
         reason = str(error) or type(error).__name__
+        # The log gets the whole reason. Clients see `fault`: the messages that are meant for them, or the redacted reason.
         fault = ", ".join(error.messages) if isinstance(error, RequestError) and error.messages else redacted(reason)
         now = asyncio.get_running_loop().time()
         if fault != self.fault or now - self._logged_at >= LOG_AGAIN_SECONDS:

@@ -1,7 +1,7 @@
 """The cluster version, and the features that wait for it. Pure.
 
 Each program has a protocol version. When an upgrade is finished, the leader records it as the cluster version. A feature
-whose data or messages an older program would misread is in the table with the first protocol that has it, and waits until the
+whose data or messages an older program would misread is a `Feature`, with the first protocol that has it. It waits until the
 cluster version reaches that. So a rolling upgrade delays the new features only. Source: etcd's cluster version and its
 capabilities.
 """
@@ -14,7 +14,8 @@ PROTOCOL: Final = 10
 PROTOCOL_MIN: Final = 9
 """The lowest cluster version: this program writes nothing in an older form, and talks to no older program.
 
-Older data opens. A node raises its version to this one at once, so that the program which wrote it cannot open it again.
+A node still opens data with a lower cluster version. It raises that version to this one at once, so that the older program
+cannot open the data again.
 """
 OLDEST_RELEASE: Final = "0.6.0"
 """The first release with `PROTOCOL_MIN`."""

@@ -3,10 +3,13 @@
 Python's `ssl` aborts the handshake if it does not trust a client's certificate. A listener cannot know the trusted ones: they
 are in the encrypted storage, and clients with other certificates must still be served. So pyOpenSSL runs these connections,
 behind the part of `ssl`'s interface that event loops use. The handshake always proves that the client has the private key.
-This costs some microseconds for each request, so `ssl` runs the connections while no auth method reads certificates,
-unless the listener has CAs of its own: `ssl` cannot send their names, by which a client chooses its certificate.
 
-These sessions cannot be resumed: a ticket keeps only the client's first certificate, and adds a quarter to a handshake.
+pyOpenSSL costs some microseconds for each request. So while no auth method reads certificates, `ssl` runs the connections.
+A listener with CAs of its own always uses pyOpenSSL: a client chooses its certificate by the names of these CAs, and `ssl`
+cannot send them.
+
+Sessions of pyOpenSSL cannot be resumed. A session ticket would keep only the first certificate of the client's chain, and
+would add a quarter to the cost of a handshake.
 
 Source: RFC 8446, sections 4.4.2 (certificates) and 5.1 (records).
 """
@@ -30,6 +33,7 @@ _VERIFY_ERRORS: Final = {code: name for name, code in vars(SSL.X509VerificationC
 _NO_LOGIN: Final = NO_LOGIN_PROTOCOL.encode()
 """A client offers this ALPN protocol if its certificate is only meant to pass the listener. No auth method then sees it."""
 _MODE_NO_AUTO_CHAIN: Final = 8
+"""OpenSSL's `SSL_MODE_NO_AUTO_CHAIN`: it does not complete the server's chain from the trusted certificates."""
 _HEADER_BYTES: Final = 5
 """The header of a TLS record: its type (1 byte), the version (2), and the length of its body (2)."""
 _PLAINTEXT_BYTES_MAX: Final = 16 * 1024
@@ -104,6 +108,7 @@ def _request_certificate(context: SSL.Context, authorities: str, *, is_required:
                 context.load_client_ca(os.fsencode(file))
     else:
         context.set_mode(_MODE_NO_AUTO_CHAIN)  # Each handshake would search the empty store for the server's issuer.
+    # With this flag, a trusted CA need not be a self-signed root.
     cast("crypto.X509Store", context.get_cert_store()).set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
     if authorities or is_required:
         context.set_verify(mode, _note_verdict)
@@ -112,8 +117,9 @@ def _request_certificate(context: SSL.Context, authorities: str, *, is_required:
 
 
 def _note_verdict(connection: SSL.Connection, _certificate: object, code: int, _depth: int, is_valid: int) -> bool:
-    """Keep the reason why OpenSSL rejects a certificate, which its error lacks."""
+    """Keep the reason why OpenSSL rejects a certificate, which its error lacks; `Session.do_handshake` reports it."""
     if not is_valid:
+        # ERR_CERT_HAS_EXPIRED becomes "certificate has expired".
         words = _VERIFY_ERRORS.get(code, f"ERR_{code}").lower().split("_")[1:]
         connection.set_app_data(" ".join("certificate" if word == "cert" else word for word in words))
     return bool(is_valid)
@@ -140,7 +146,7 @@ class Session:
     def do_handshake(self) -> None:
         """Continue the handshake; raises `ssl.SSLWantReadError` until it is complete."""
         try:
-            while not self._is_handshake_complete():
+            while not self._advance_handshake():
                 pass
         except SSL.Error as error:
             raise _failure(error, self._connection.get_app_data()) from None
@@ -148,7 +154,8 @@ class Session:
             self._give_output()
         self.client_certificates = self._chain()
 
-    def _is_handshake_complete(self) -> bool:
+    def _advance_handshake(self) -> bool:
+        """Pass on more input, and tell whether the handshake is complete; raises like `_take_input`."""
         self._take_input()
         try:
             self._connection.do_handshake()
@@ -172,7 +179,7 @@ class Session:
         return b""
 
     def write(self, data: bytes) -> int:
-        """Encrypt the beginning of `data`, and return its length."""
+        """Encrypt the beginning of `data`, and return the number of bytes that were taken."""
         try:
             count = self._connection.send(data)
         except SSL.Error as error:
@@ -207,11 +214,15 @@ class Session:
         """Return None: `ssl` describes only certificates that it has verified itself."""
 
     def _take_input(self) -> None:
-        """Pass the received part of one record to OpenSSL."""
+        """Pass the received part of one record to OpenSSL.
+
+        Raises:
+            ssl.SSLWantReadError: there is nothing to pass on. The event loop calls again when more has arrived.
+        """
         header = b""
         if not self._missing_bytes and self._incoming.pending >= _HEADER_BYTES:
             header = self._incoming.read(_HEADER_BYTES)
-            self._missing_bytes = int.from_bytes(header[3:])
+            self._missing_bytes = int.from_bytes(header[3:])  # The header ends with the length of the body.
         body = self._incoming.read(self._missing_bytes)
         if not (header or body):
             raise ssl.SSLWantReadError
@@ -219,7 +230,9 @@ class Session:
         self._connection.bio_write(header + body)
 
     def _give_output(self) -> None:
+        """Move all of OpenSSL's output to `outgoing`, from where the event loop sends it."""
         try:
+            # After a piece of the full size, there may be more.
             while self._outgoing.write(self._connection.bio_read(_OUTPUT_BYTES)) == _OUTPUT_BYTES:
                 pass
         except SSL.WantReadError:
@@ -235,6 +248,10 @@ class Session:
 
 
 def _failure(error: SSL.Error, verdict: str | None = None) -> ssl.SSLError:
-    stack = error.args[0] if error.args else None  # of library, function and reason
-    reason = stack[-1][-1] if stack and isinstance(stack, list) else repr(error)
+    """Convert an error of pyOpenSSL into the type that event loops expect. `verdict` comes from `_note_verdict`."""
+    stack = error.args[0] if error.args else None
+    if stack and isinstance(stack, list):  # OpenSSL's errors, each as a tuple of library, function and reason
+        *_, reason = stack[-1]
+    else:
+        reason = repr(error)
     return ssl.SSLError(ssl.SSL_ERROR_SSL, f"{reason}: {verdict}" if verdict else reason)

@@ -1,5 +1,9 @@
 """One term of a leader: its writes to the store, one at a time, and the read lease that they earn.
 
+The *head* is the store's record of the leader and of the end of the log (`records.py`). A node becomes the leader by a
+*claim*: it replaces the head by that of a new term. During the *read lease*, no other node may claim, so the leader serves
+reads without asking the store.
+
 Rules enforced here:
 
 * Each write replaces the head that the write before has left. If the head is another one, or the outcome is unknown, the term
@@ -9,7 +13,8 @@ Rules enforced here:
   waiting, and starts a read lease (`election.py`).
 * Heartbeats are frequent only while they are useful, so that an idle cluster hardly loads its store.
 * etcd keeps every old value (`has_history`), so heartbeats would fill it. There, a heartbeat is a *renewal*: a write that
-  only checks that the head is unchanged. If a follower has challenged the head (`election.py`), the leader writes a new one.
+  only checks that the head is unchanged. A follower that misses the leader *challenges* the head: it replaces the head, so
+  that renewals fail (`election.py`). That does not end the term: the leader responds with a new head.
 """
 
 import asyncio
@@ -31,13 +36,19 @@ from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMM
 
 ENTRY_OVERHEAD_BYTES: Final = 5
 BATCH_OVERHEAD_BYTES: Final = 64
-"""Upper bounds for their encoding."""
+"""The most bytes that the encoding adds for each entry, and for a batch."""
 ENTRY_BYTES_MAX: Final = CHANGE_BYTES_MAX - BATCH_OVERHEAD_BYTES - ENTRY_OVERHEAD_BYTES
 ENDED: Final = "this node no longer leads"
 
 
 class Amendment(NamedTuple):
-    """A change of the store other than new entries: of the head, and of further keys."""
+    """A change of the store other than new entries: of the head, and of further keys.
+
+    Attributes:
+        change: gets the current head, and returns the changed one.
+        puts: keys with their values.
+        deleted: a range of keys, as its start and its exclusive end.
+    """
 
     change: Callable[[Head], Head] = lambda head: head
     puts: Sequence[tuple[str, bytes]] = ()
@@ -54,7 +65,7 @@ class Leadership:
 
     Attributes:
         lease_until: the expiry of the read lease; 0.0: none.
-        is_resigning: whether it only writes the earlier proposals.
+        is_resigning: whether `resign` was called. The term then ends as soon as the waiting entries are written.
     """
 
     def __init__(
@@ -105,9 +116,12 @@ class Leadership:
         await done
 
     def has_lease(self) -> bool:
-        """Tell whether no other node can lead now. The question keeps the read lease alive for a while."""
+        """Tell whether no other node can lead now.
+
+        Each call also makes heartbeats frequent for a while, so that the read lease stays valid for further reads.
+        """
         now = self._clock()
-        if now >= self._busy_until:
+        if now >= self._busy_until:  # The leader was idle, so end its long pause between heartbeats.
             self._is_due.set()
         self._busy_until = now + self._timing.silence_seconds
         return now < self.lease_until
@@ -148,11 +162,15 @@ class Leadership:
                     done.set_exception(NotLeader(ENDED))
 
     async def _until_due(self) -> None:
+        """Wait until there is something to write, or a heartbeat is due."""
         if self._entries or self._amendments or self.is_resigning:
             await asyncio.sleep(0)  # Requests that have arrived meanwhile join the batch.
             return
         timing = self._timing
-        is_busy = self._clock() < self._busy_until or self.head.committed < self.head.index
+        # Followers apply entries only up to `committed`, which the write after these entries raises.
+        followers_wait = self.head.committed < self.head.index
+        is_busy = self._clock() < self._busy_until or followers_wait
+        # Followers challenge a renewable head after `idle_heartbeat_seconds` of silence, so renewals must come sooner.
         idle_seconds = timing.idle_heartbeat_seconds / (2 if self.head.is_renewable else 1)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timing.busy_heartbeat_seconds if is_busy else idle_seconds):
@@ -161,6 +179,7 @@ class Leadership:
     async def _write(self) -> bool:
         """Perform one write; return whether the term goes on."""
         self._is_due.clear()
+        # A write takes one amendment. It stays in the queue until it is written, so that `run` can fail its future.
         amendment, done = self._amendments[0] if self._amendments else (Amendment(), None)
         is_last = self.is_resigning and not self._entries
         batch = self._take_batch(CHANGE_BYTES_MAX - sum(len(value) for _, value in amendment.puts))
@@ -168,6 +187,7 @@ class Leadership:
         sent_at = self._clock()
         head = await self._replace(self.head, amendment, batch, is_last=is_last)
         if head is None and self.head.is_renewable:
+            # A follower may have challenged the head. Every challenge leaves the same head, so try again from that one.
             self.show_presence()
             head = await self._replace(self.head.challenged(), amendment, batch, is_last=is_last)
         if head is None:
@@ -192,7 +212,7 @@ class Leadership:
         has_data = batch.entries or amendment.puts or amendment.deleted
         is_renewable = may_renew and not has_data and not is_last
         new = structs.replace(amendment.change(old), committed=old.index, is_led=not is_last, is_renewable=is_renewable)
-        if is_renewable and new == old:
+        if is_renewable and new == old:  # a renewal
             return await self._log.replace(old, old)
         return await self._log.append(old, new, batch, amendment.puts, amendment.deleted)
 

@@ -1,5 +1,9 @@
 """Applied entries: hands committed entries to the state machine in order, and tracks the index and the membership.
 
+The *core* here is the pure `Raft` object. A *repair* replaces this node's corrupt or lost state by a snapshot of another
+member, and keeps the log (`cluster/node/repair.py`). It calls `hold`, waits until `can_skip_to` the snapshot's last entry,
+replaces the state, and calls `skip` and `release`.
+
 Rules enforced here:
 
 * The state and the log must overlap; otherwise they are not of the same node and time.
@@ -54,7 +58,7 @@ class AppliedLog:
     def __init__(
         self, raft_id: int, machine: StateMachine, changed: Callable[[ConfChangeV2], None], corruption: str = ""
     ) -> None:
-        self.has_lost_state = bool(corruption) and machine.applied[0] == 0
+        self.has_lost_state = bool(corruption) and machine.applied[0] == 0  # It has applied no entry.
         self.index = 0
         self.term = 0
         self.record = MembershipRecord()
@@ -89,7 +93,7 @@ class AppliedLog:
 
     @property
     def log_index(self) -> int:
-        """The lowest index from which a new state could continue with this log."""
+        """The lowest index that a new state may have: it is not older than this one, and the log has all later entries."""
         return max(self.index, self._store.first_index - 1)
 
     def reload(self) -> None:
@@ -143,11 +147,13 @@ class AppliedLog:
         self._tell_core()
 
     def _tell_core(self) -> None:
+        # While its log is held, the core hands out no entries to apply, and starts no campaign.
         self._raft.log.is_held = self._is_held or self.has_lost_state
 
     def can_skip_to(self, committed: LogPosition) -> bool:
         """Tell whether a state at a committed entry is not older than this one, and the durable log has that entry."""
         raft_log = self._raft.log
+        # `unstable` is the part of the log that is not durable yet: the entries from `offset` on, and perhaps a snapshot.
         return (
             raft_log.unstable.snapshot is None
             and self.log_index <= committed.index < raft_log.unstable.offset
@@ -155,7 +161,7 @@ class AppliedLog:
         )
 
     def skip(self) -> None:
-        """Continue after such a state, on a node that does not lead."""
+        """Continue after the last entry of a new state, which the state machine already has; on a node that does not lead."""
         self.reload()
         raft = self._raft
         if raft.log.unstable.snapshot is not None:
@@ -163,9 +169,10 @@ class AppliedLog:
         if raft.role is not Role.FOLLOWER:
             raft.become_follower(raft.term, NO_NODE)  # Its votes were requested under the previous configuration.
         raft.log.commit_to(self.index)
-        raft.log.applied_to(self.index, 0)
+        raft.log.applied_to(self.index, size=0)
         raft.restore_configuration(self.record.conf_state)
 
 
 def removes(change: ConfChangeV2, raft_id: int) -> bool:
+    """Tell whether a membership change removes this node."""
     return any(single.kind is ConfChangeKind.REMOVE and single.node == raft_id for single in change.changes)

@@ -1,4 +1,4 @@
-"""Reads the configuration from HCL and JSON files, and checks that its blocks fit together.
+"""Reads the configuration of the agent or the proxy from HCL and JSON files, and checks that its blocks fit together.
 
 A block's label may be written as its key `type`. Lists of blocks are combined from all files; otherwise the last value
 applies. Keys may have any case. An unknown key causes a warning. It is an error in templates and `exec`, as in Vault. It is
@@ -34,6 +34,7 @@ _LABELS: Final[Mapping[type, str]] = {
     **dict.fromkeys((blocks.Method, blocks.Sink, blocks.Listener, blocks.Persist), "type"),
     blocks.EnvTemplate: "name",
 }
+# For each kind of block, other names of its keys: the key `sinks` of `auto_auth` is read as `sink`.
 _ALIASES: Final[Mapping[type, Mapping[str, str]]] = {
     Config: {"templates": "template", "openbao": "vault"},
     blocks.AutoAuth: {"sinks": "sink"},
@@ -41,8 +42,10 @@ _ALIASES: Final[Mapping[type, Mapping[str, str]]] = {
     blocks.FileTemplate: {"uid": "user", "gid": "group", "function_blacklist": "function_denylist"},
     blocks.Listener: {"proxy_api": "agent_api"},
 }
+# In these blocks, an unknown key is an error.
 _STRICT: Final = (blocks.FileTemplate, blocks.EnvTemplate, blocks.Exec)
-_TRUTHS: Final = {"1": "true", "t": "true", "0": "false", "f": "false"}
+# `use_auto_auth_token` is "true", "false" or "force". It also accepts these short forms of a boolean.
+_SHORT_BOOLEANS: Final = {"1": "true", "t": "true", "0": "false", "f": "false"}
 _AGENT_ONLY: Final = ("template", "env_template", "exec")
 # The values that `disable_idle_connections` and `disable_keep_alives` accept.
 _PARTS: Final = frozenset({"auto-auth", "caching", "proxying", "templating"})
@@ -92,6 +95,7 @@ def read(
 def _files(paths: Sequence[Path]) -> Iterator[Path]:
     for path in paths:
         if path.is_dir():
+            # Names that start with "." or "#" are left out.
             yield from sorted([*path.glob("[!.#]*.hcl"), *path.glob("[!.#]*.json")])
         else:
             yield path
@@ -141,9 +145,9 @@ class _Reader:
             values["type"] = values.get("type", "").lower()
             kind = _method_config(values["type"])
         is_block = isinstance(kind, type) and issubclass(kind, Struct)
-        if field.name == "auto_auth_mode":
-            values[field.name] = convert(field, _TRUTHS.get(str(item.value).lower(), item.value))
-        elif kind in _CONVERSIONS:
+        if field.name == "auto_auth_mode":  # the field of `use_auto_auth_token`
+            values[field.name] = convert(field, _SHORT_BOOLEANS.get(str(item.value).lower(), item.value))
+        elif kind in _CONVERSIONS:  # a plain value with a syntax of its own, such as a file mode
             try:
                 values[field.name] = _CONVERSIONS[kind](item.value)
             except WrongValue as error:
@@ -164,6 +168,7 @@ class _Reader:
             pairs = zip(("min", "max"), item.value.split(":", 1), strict=False)
             yield self._block(kind, item, [Item(key, (), value, item.line) for key, value in pairs])
             return
+        # A template may have a label, as in `template "name" {…}`, but that has no effect.
         labels_max = 1 if kind in _LABELS or kind is blocks.FileTemplate else 0
         for body in item.value if isinstance(item.value, list) else [item.value]:
             if not isinstance(body, Object) or len(item.labels) > labels_max:
@@ -179,6 +184,7 @@ class _Reader:
         So `listener "tcp" {…}`, `listener { type = "tcp" … }` and `"listener": {"tcp": {…}}` mean the same.
         """
         label_key = _LABELS[kind]
+        # A body with nothing but blocks only wraps the real ones. `config` is a block of a method or a sink itself.
         holds_blocks = bool(body.items) and all(
             isinstance(each.value, Object | list) and each.key != "config" for each in body.items
         )
@@ -193,6 +199,7 @@ class _Reader:
             yield self._block(kind, item, body.items)
 
     def _block(self, kind: type[Struct], item: Item, items: Sequence[Item]) -> Struct:
+        """Build and check one block from `items`, its body. `item` gives the key and the line for messages."""
         if kind is blocks.Method and not any(each.key == "config" and each.value for each in items):
             # Read a missing `config` as an empty one, so that it gets its defaults, and its required keys are checked.
             items = [*items, Item("config", (), Object((), item.line), item.line)]

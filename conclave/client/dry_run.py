@@ -23,19 +23,25 @@ def curl_command(
         "--key": settings.client_key,
         "--unix-socket": settings.address.partition("unix://")[2],
     }
-    words += [] if settings.is_tls_checked else ["--insecure"]
+    if not settings.is_tls_checked:
+        words.append("--insecure")
     words += [f"{option} {shlex.quote(file)}" for option, file in files.items() if file]
-    printing = shlex.join(filter(None, ["conclave", "print", "token", settings.token_flag]))
+    token_command = shlex.join(filter(None, ["conclave", "print", "token", settings.token_flag]))
     for name in sorted(headers):
-        value = f"$({printing})" if name == "X-Vault-Token" else _for_shells(headers[name])
+        value = f"$({token_command})" if name == "X-Vault-Token" else _for_shells(headers[name])
         words += ["-H", f'"{name}: {value}"']
     if isinstance(body, bytes):
-        words += ["-d", "'" + body.decode().replace("'", "'\"'\"'") + "'"]
+        # Single quotes cannot contain one. So each is written in double quotes, between two quoted parts.
+        escaped = body.decode().replace("'", "'\"'\"'")
+        words += ["-d", f"'{escaped}'"]
     return " ".join([*words, f'"{_for_shells(url)}"'])
 
 
 def _for_shells(text: str) -> str:
-    """Escape characters that a shell interprets between double quotes. Only single quotes protect "!" from the history."""
+    """Escape the characters that a shell interprets between double quotes.
+
+    Only single quotes protect "!" from history expansion. So the double quotes are closed before it, and opened after it.
+    """
     return _SPECIAL_IN_SHELLS.sub(r"\\\g<0>", text).replace("!", "\"'!'\"")
 
 
@@ -95,6 +101,6 @@ _SUDO: Final = (
 def is_protected(path: str) -> bool:
     """Tell whether a path requires the capability "sudo"."""
     clean = path.strip("/")
-    if clean in ("sys/rotate/config", "sys/rotate/keyring/config"):
+    if clean in ("sys/rotate/config", "sys/rotate/keyring/config"):  # the exceptions below "sys/rotate/"
         return False
     return any(clean.startswith(name) if name.endswith("/") else clean == name for name in _SUDO)

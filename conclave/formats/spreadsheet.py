@@ -13,6 +13,8 @@ from typing import Final
 
 from conclave.formats.text import printable
 
+# Matches the empty position for an apostrophe: "=1;@x" becomes "'=1;'@x". The signs are - = + @ and their full-width forms,
+# also after spaces and quotes.
 _FORMULA: Final = re.compile(r'(?:\A|(?<=[,;]))(?=[ "]*[-=+@\uff0d\uff1d\uff0b\uff20])')
 
 

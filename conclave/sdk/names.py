@@ -1,4 +1,4 @@
-"""Names that Vault's API fixes, for engines and the core alike."""
+"""Names that the API fixes, and the names by which entities are shown; for engines and the core alike."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -28,19 +28,25 @@ def display_name(name: str, aliases: Iterable[Mapping[str, Any]]) -> str:
 
     Each alias has `name`, `mount_path`, `mount_type` and perhaps `metadata`, as in the API. The result may not be unique.
     """
-    for alias in aliases if GENERATED_NAME.fullmatch(name) else ():
+    if not GENERATED_NAME.fullmatch(name):
+        return name
+    for alias in aliases:
         if login := login_name(alias):
             return f"{login} ({table_path_of(alias['mount_path']).rstrip('/')})"
     return name
 
 
 def login_name(alias: Mapping[str, Any]) -> str:
-    """Return the name of an alias, if it may be shown. That of an AppRole is its role ID, which can be a whole credential."""
+    """Return the name by which an alias may be shown; empty if there is none.
+
+    The alias of an AppRole is named by its role ID, which can be a whole credential, so the role's name is shown instead.
+    An alias without a `mount_type` is not shown.
+    """
     if alias.get("mount_type") == "approle":
         return str((alias.get("metadata") or {}).get("role_name", ""))
     return str(alias["name"]) if alias.get("mount_type") else ""
 
 
 def table_path_of(path: str) -> str:
-    """Return the path of a mount within its table: "approle/" for "auth/approle/"."""
+    """Return the path of a mount as `sys/auth` or `sys/mounts` lists it: "approle/" for "auth/approle/"."""
     return path.removeprefix(AUTH_PREFIX)

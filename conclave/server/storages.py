@@ -1,4 +1,11 @@
-"""Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage."""
+"""Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage.
+
+An external store has its own class (`external_storage.py`). Every other storage runs Raft, on disk or in memory. If it
+`takes_joins`, other nodes can join it. Otherwise, the node is always the only member.
+
+A damaged state is *marked*: a file beside it has the description of the damage. A server starts with a marked state, so that
+it can be repaired. `open_storage`, which commands use, rejects it.
+"""
 
 import contextlib
 import logging
@@ -94,13 +101,19 @@ class _Raft(NodeStorage):
         self._log, self.state = _open_stores(config, self._open_state)
         _use_peers_file(config, self._log, self.state)
         self.node_id = _node_id(config, self._log)
-        membership = b"" if config.storage.takes_joins else self.state.membership
+        if config.storage.takes_joins:
+            return
+        membership = self.state.membership  # empty if the node has no cluster yet
         if membership and (problem := lone_node_problem(config.storage, decode_record(membership))):
             self.close()
             raise StartFailed(problem)
 
     def _open_state(self, directory: Path, log_store: LogStore) -> LmdbState:
-        """Open the state. A member whose file is unusable starts with an empty one, for a repair."""
+        """Open the state.
+
+        If the file of a cluster's member is unusable, it is set aside. The node starts with an empty state that is marked as
+        damaged, so that a repair replaces it by that of another member.
+        """
         try:
             return _open_for_server(directory, log_store)
         except Corrupt as error:
@@ -141,16 +154,17 @@ def _open_for_server(directory: Path, log_store: LogStore) -> LmdbState:
     """
     with contextlib.ExitStack() as cleanup:
         state = cleanup.enter_context(contextlib.closing(LmdbState(directory)))
-        index = state.applied[0]
+        index, _ = state.applied
         first = log_store.first_index
-        if 0 < index < first - 1:
+        has_gap = index < first - 1
+        if has_gap and index > 0:
             raise Corrupt(f"the state ends at entry {index}, but the log begins at {first}")
         if not marked_damage(directory):
-            if index < first - 1:
+            if has_gap:
                 mark_damage(directory, "its file is missing or empty")
             else:
-                shrink(state)
-        cleanup.pop_all()
+                shrink(state)  # This rewrites a file that is mostly free space.
+        cleanup.pop_all()  # The state is closed only after an error.
     return state
 
 
@@ -172,7 +186,7 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
         machine.note_corruption(Corrupt(marked))
         marked = machine.finding
 
-    def changed() -> None:
+    def update_marker() -> None:
         nonlocal marked
         if machine.finding == marked:
             return
@@ -184,8 +198,8 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
         except OSError as error:
             log.warning("cannot record whether the state is corrupt", extra={"reason": str(error)})
 
-    changed()  # The assembly has read the state already.
-    machine.replica.health.subscribe(changed)
+    update_marker()  # The node has read the state while it was built, and may have found damage already.
+    machine.replica.health.subscribe(update_marker)
 
 
 def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
@@ -239,6 +253,7 @@ def require_no_data_of_vault(directory: Path) -> None:
 
 
 def _advice(error: Exception, advice: str) -> str:
+    """Return the end of an error's message: the advice if the error is corruption, and otherwise nothing."""
     return f"; {advice}" if is_corruption(error) else ""
 
 

@@ -16,11 +16,12 @@ log = logging.getLogger(__name__)
 
 
 def load() -> None:
-    """Import the libraries. Before a fork, that lets the workers share their memory.
+    """Import the libraries. If that happens before the workers are forked, they share the libraries' memory.
 
     Raises:
-        StartFailed: the extra is missing.
+        StartFailed: the package's extra `traces`, which has OpenTelemetry, is not installed.
     """
+    # OpenTelemetry reads some environment variables itself, and would fail on an invalid number. So those are removed.
     for name in invalid_numbers(os.environ):
         log.warning("ignoring a variable that is not a positive integer", extra={"variable": name})
         del os.environ[name]

@@ -1,5 +1,8 @@
 """The dates that an archive can restore. Pure.
 
+An archive has snapshots, its *bases*, and numbered *segments* with the log entries that follow them. A `Header` describes one
+segment (`segment.py`). A *period* is a base with the segments that name it.
+
 A segment ends at a *date* of the wall clock (`until_ns`), which can jump in both directions. It also has the cluster's time
 (`last.time_ns`; 0 if unknown), which ignores such jumps. So a change in the difference between the two reveals a jump. If the
 dates of two segments are two hours apart, and their cluster's times one minute, the wall clock has jumped forward.
@@ -13,7 +16,11 @@ from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.segment import Base, Header
 
 JUMP_NS_MIN: Final = 45 * 10**9
-"""More than an idle leader's pause between entries, and less than the step back at which a writer starts a period."""
+"""A smaller difference is no jump of the wall clock.
+
+The cluster's time of a segment is that of its last entry, so this must be more than an idle leader's pause between entries.
+It must be less than the step back of the wall clock at which the archive's writer starts a new period.
+"""
 
 
 def is_ahead(one: Header, other: Header) -> bool:
@@ -23,8 +30,10 @@ def is_ahead(one: Header, other: Header) -> bool:
 
 
 def goes_back(earlier: Header, later: Header) -> bool:
-    """Tell whether a later period repeats the dates of an earlier one, because the clock was set back."""
-    return later.base.since_ns < earlier.until_ns - JUMP_NS_MIN and 0 < earlier.last.time_ns <= later.last.time_ns
+    """Tell whether a later period repeats the dates of an earlier one, because the wall clock was set back."""
+    repeats_dates = later.base.since_ns < earlier.until_ns - JUMP_NS_MIN
+    cluster_time_goes_on = 0 < earlier.last.time_ns <= later.last.time_ns
+    return repeats_dates and cluster_time_goes_on
 
 
 class Period(NamedTuple):
@@ -38,22 +47,31 @@ class Period(NamedTuple):
 
 
 class Times:
-    """The dates of some periods. 0 stands for none.
+    """The dates that some periods can restore. Without any, `oldest_ns` and `newest_ns` are 0.
+
+    Args:
+        periods: in the order of their segments.
 
     Attributes:
-        ranges: the first and the last date of each, oldest first.
+        ranges: the first and the last date of each stretch without a gap, oldest first.
     """
 
     def __init__(self, periods: Sequence[Period]) -> None:
         self.ranges: list[tuple[int, int]] = []
         spans = []
         for base, last in periods:
-            end = periods[-1].last
+            archive_end = periods[-1].last
+            until_ns = last.until_ns
             # If the clock was set back after a period, that period's dates beyond the archive's last date do not count.
-            spans.append((base.since_ns, min(last.until_ns, end.until_ns) if goes_back(last, end) else last.until_ns))
-        for since_ns, until_ns in sorted(it for it in spans if it[0] <= it[1]):
+            if goes_back(last, archive_end):
+                until_ns = min(until_ns, archive_end.until_ns)
+            if base.since_ns <= until_ns:
+                spans.append((base.since_ns, until_ns))
+        for since_ns, until_ns in sorted(spans):
+            # A span that overlaps or adjoins the last range extends that range.
             if self.ranges and since_ns <= self.newest_ns + 1:
-                self.ranges[-1] = self.ranges[-1][0], max(self.newest_ns, until_ns)
+                range_since_ns, range_until_ns = self.ranges[-1]
+                self.ranges[-1] = range_since_ns, max(range_until_ns, until_ns)
             else:
                 self.ranges.append((since_ns, until_ns))
 
@@ -68,7 +86,7 @@ class Times:
     @property
     def gaps(self) -> list[tuple[int, int]]:
         """The restorable dates on both sides of each gap."""
-        return [(earlier[1], later[0]) for earlier, later in pairwise(self.ranges)]
+        return [(before_ns, after_ns) for (_, before_ns), (after_ns, _) in pairwise(self.ranges)]
 
     def explain(self, date_ns: int | None) -> str:
         """Name the dates that are nearest to one that has failed; None stands for the archive's end."""

@@ -1,5 +1,8 @@
 """`operator rotate -all`: asks, starts the rotation, and follows it. The server does the work, also without this command.
 
+A full rotation replaces all keys of the cluster, and encrypts all records again. It also replaces the *authority*, the CA
+that signs the certificates of the members.
+
 The command polls the status of the latest rotation, whose fields are described in `system/keys/progress.py`. The field `term`
 identifies a rotation: it is its first key term, or 0 if there has been none. So a higher term shows that a new rotation has
 started, even if the response to the start was lost. A lower term shows that an older state has been restored.
@@ -17,11 +20,12 @@ PATH: Final = "sys/rotate/all"
 POLICY: Final = f'path "{PATH}" {{\n  capabilities = ["read", "update", "sudo"]\n}}'
 POLL_SECONDS: Final = 1.0
 STARTS_MAX: Final = 3
-"""Enough for a failover. A lasting fault, such as an unreachable key service, is reported."""
+"""Attempts to start a rotation: enough for a failover. A lasting fault, such as an unreachable key service, is reported."""
 STALLED_POLLS: Final = 120
 """After this many polls without progress, the command warns, or fails if the rotation waits for members.
 
-The server stops waiting much sooner for members that the quorum does not need. So an operator must bring the others back.
+The server stops waiting much sooner for members that the quorum does not need. So if it still waits, it needs these members,
+and an operator must bring them back.
 """
 
 UNSUPPORTED: Final = "-all needs a version of Conclave that has sys/rotate/all, and the root namespace"
@@ -57,14 +61,14 @@ def rotate_all(call: Call) -> int:
         call.warn(
             "It does not cover a later leak, or a node that you shut out later: run this command again for those."
         )
-        term = status["term"]
+        term_min = status["term"]
     else:
         _confirm(call, status)
         with doing("Error starting the rotation"):
             _start(call, status["term"])
-        term = status["term"] + 1
+        term_min = status["term"] + 1
     try:
-        _report(call, _wait(call, term))
+        _report(call, _wait(call, term_min))
     except KeyboardInterrupt:
         call.warn(f"\n{CONTINUES}.")
         raise
@@ -74,15 +78,18 @@ def rotate_all(call: Call) -> int:
 def _confirm(call: Call, status: dict[str, Any]) -> None:
     lines = ["This replaces all keys of the cluster, and encrypts all records again. It cannot be cancelled."]
     if status["term"] and not status["done"]:
-        why = (
-            "came before a change of key shares or secondaries" if status["outdated"] else f"has left: {_left(status)}"
-        )
+        if status["outdated"]:
+            why = "came before a change of key shares or secondaries"
+        else:
+            why = f"has left: {_left(status)}"
         lines.append(f"It starts a new rotation. The one of {status['start_time']} {why}.")
     lines += [line for effect in status["effects"] for line in wrapped(f"* {effect}", "  ").splitlines()]
     call.confirm(lines)
 
 
 def _start(call: Call, last_term: int) -> None:
+    # A blind retry could start a second rotation. So the client's own retries are off, and after a failure the status
+    # tells whether the rotation has started.
     for attempt in range(1, STARTS_MAX + 1):
         try:
             call.client.replaced(wrap_ttl="", retries_max=0).request("POST", PATH)
@@ -99,8 +106,9 @@ def _start(call: Call, last_term: int) -> None:
 
 
 def _wait(call: Call, term_min: int) -> dict[str, Any]:
+    """Show the progress until the rotation is done, and return its last status."""
     shown = ""
-    polls = 0
+    polls = 0  # since the last progress
     while True:
         with doing(f"{CONTINUES}. If your token has ended, log in again.\nError reading its status"):
             status = _read_patiently(call)
@@ -154,7 +162,7 @@ def _read_patiently(call: Call) -> dict[str, Any]:
         except (NoResponse, Rejected) as error:
             if not _is_temporary(error):
                 raise
-            reason = error.reason if isinstance(error, NoResponse) else error.cause or f"status {error.status}"
+            reason = error.reason if isinstance(error, NoResponse) else (error.cause or f"status {error.status}")
         if reason != shown:
             shown = reason
             call.warn(f"Waiting for the server: {reason}")

@@ -1,5 +1,8 @@
 """Stays beside the program until it exits: passes signals on, and restarts it when its variables change.
 
+The *program* is the user's command, which `conclave run` starts with secrets in its environment. A *reading* is one `-path`
+as it was read at one time, with the variables that it gives.
+
 The main thread runs one loop, and signal handlers only put their numbers into its queue. The threads of `upkeep.py` renew
 leases, and replace `Sources.readings` when they read a secret again. The loop compares these readings with `_applied`, the
 readings with which the program was started.
@@ -27,10 +30,13 @@ lazy from conclave.cli.run.upkeep import upkeep
 TICK_SECONDS: Final = 0.2
 """The pause between checks of the readings. The upkeep starts after one tick, so it is not imported for a short program."""
 _RESIZING: Final = signals_named("WINCH", "CONT")
-"""After these signals, our terminal may have another size. With -mask, the program has a terminal of its own. So that one
-is resized first, and the signal is then sent even if the program has already received it."""
+"""After these signals, our terminal may have another size. With -mask, the program has a terminal of its own, which must be
+resized, too. The signal is sent to the program after that, even if the program has already received it."""
 _SHUTDOWN_SECONDS: Final[dict[int, float]] = {signal.SIGTERM: math.inf, signal.SIGINT: STOP_SECONDS_MAX}
-"""How long a signal holds back restarts, which would undo a shutdown. An interactive program survives Ctrl+C."""
+"""How long restarts are held back after a signal, because a restart would undo the shutdown that the signal asks for.
+
+After SIGINT, that time is limited, because an interactive program survives Ctrl+C.
+"""
 
 
 class Supervisor:
@@ -38,7 +44,8 @@ class Supervisor:
 
     Args:
         inherited: the environment without the secrets.
-        watch_seconds: the pause between reads; 0 for none.
+        watch_seconds: the pause between reads of the secrets; 0 if they are not watched.
+        masks: whether to hide the secrets in the program's output (-mask).
     """
 
     def __init__(
@@ -57,7 +64,7 @@ class Supervisor:
         self._outputs = MaskedOutputs() if masks else None
         self._signals: SimpleQueue[int] = SimpleQueue()
         self._applied: list[Reading] = []
-        self._patterns: set[bytes] = set()
+        self._patterns: set[bytes] = set()  # the forms of the running program's secrets that are hidden (`masking.py`)
 
     def run(self) -> int:
         """Run the program, and return its exit code, or the negative number of the signal that ended it.
@@ -84,7 +91,8 @@ class Supervisor:
         needs_upkeep = bool(self._watch_seconds or self._sources.lease_ids)
         upkeep_at = time.monotonic() + TICK_SECONDS if needs_upkeep else math.inf
         while True:
-            # Signals come first: `poll` may suspend this process, and a Ctrl+Z from before that is then outdated.
+            # Waiting signals come first. `poll` suspends this process if the program is suspended. A Ctrl+Z that was still
+            # in the queue would then be passed on only after both have been resumed.
             if self._signals.empty():
                 code = program.poll()
                 if code is not None:
@@ -96,6 +104,7 @@ class Supervisor:
             if may_restart and self._has_changed():
                 self._sources.warn("A secret has changed; restarting the program.")
                 program.stop()
+                # Signals that have arrived during the stop are dropped, unless they ask this command to end.
                 while not self._signals.empty():
                     if (number := self._next_signal()) in ENDING_SIGNALS:
                         return -number
@@ -116,9 +125,11 @@ class Supervisor:
 
     def _has_changed(self) -> bool:
         readings = self._sources.readings
+        # The first comparison is the quick one: the readings stay the same until a secret is read again.
         return readings != self._applied and _compared(readings) != _compared(self._applied)
 
     def _start(self) -> native.Program:
+        """Start the program with the newest readings, and revoke the leases that only its previous run has used."""
         old_readings = self._applied
         self._applied = self._sources.readings
         variables = self._sources.variables(self._applied)
@@ -134,6 +145,7 @@ class Supervisor:
         return program
 
     def _patterns_of(self, variables: list[Variable]) -> set[bytes]:
+        """Return the patterns that hide the inherited token and the variables; warn of values that may stay visible."""
         patterns, _ = patterns_of(self._inherited.get(b"VAULT_TOKEN", b"").decode())
         for each in variables:
             found, is_complete = patterns_of(each.value)

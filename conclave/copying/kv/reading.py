@@ -1,4 +1,10 @@
-"""Reads secrets with their versions from a server. Everything that the token may not read is reported."""
+"""Reads kv secrets with their versions from a server. Everything that the token may not read is reported.
+
+A `Folder` is a place in a kv mount, and each `path` here is relative to it. A secret can have the same name as a folder, as
+`app` beside `app/db`. The empty path stands for that secret.
+
+`report.skip` names something that is left out, with a reason and a remedy. `report.note` only adds a remark.
+"""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -34,7 +40,7 @@ class State:
     delete_version_after: str = "0s"
     custom_metadata: dict[str, str] | None = None
     metadata_cas_required: bool = False
-    current_metadata_version: int | None = None  # Vault has none, nor the following
+    current_metadata_version: int | None = None  # Vault lacks this field and the following ones.
     owner: str | None = None
     expire_time: str | None = None
     rotation_period: str | None = None
@@ -49,15 +55,15 @@ class State:
     def metadata(self) -> Metadata:
         """The settings of the secret."""
         return Metadata(
-            self.max_versions,
-            self.cas_required,
-            self.delete_version_after,
-            self.metadata_cas_required,
-            self.custom_metadata or {},
-            self.owner,
-            self.expire_time,
-            self.rotation_period,
-            self.generate,
+            max_versions=self.max_versions,
+            cas_required=self.cas_required,
+            delete_version_after=self.delete_version_after,
+            metadata_cas_required=self.metadata_cas_required,
+            custom_metadata=self.custom_metadata or {},
+            owner=self.owner,
+            expire_time=self.expire_time,
+            rotation_period=self.rotation_period,
+            generate=self.generate,
         )
 
 
@@ -82,7 +88,8 @@ class _OnlyListed:
 
 def read_tree(remote: Remote, folder: Folder, report: Report, *, with_itself: bool = False) -> Iterator[Secret]:
     """Yield the secrets below a folder, sorted; `with_itself` adds the one that has the folder's own path."""
-    # A token may have rights for only the secret or only the folder. Then it cannot know whether the other exists.
+    # A token may have rights for only the secret or only the folder, and then cannot know whether the other exists. So if
+    # the secret was read, a denied listing of the folder is only a remark.
     itself = list(read_paths(remote, folder, [""], report)) if with_itself else []
     yield from itself
     yield from read_paths(remote, folder, paths_below(remote, folder, report, is_optional=bool(itself)), report)
@@ -123,7 +130,10 @@ def _report_refused_read(folder: Folder, path: str, error: Refused, report: Repo
 def paths_below(
     remote: Remote, folder: Folder, report: Report, *, is_optional: bool = False, after: str = ""
 ) -> Iterator[str]:
-    """Yield the sorted paths below a folder that follow `after`; if it `is_optional`, the token may be unable to list it."""
+    """Yield the sorted paths below a folder that follow `after`.
+
+    With `is_optional`, the folder may not exist. If the token may not list it, that is then a remark, and no omission.
+    """
 
     def listed(path: str) -> list[str]:
         """Return the paths in one subfolder, in descending order; "" is the folder itself."""
@@ -186,7 +196,7 @@ def read_newest(remote: Remote, folder: Folder, path: str) -> Secret | None:
     found = remote.read(folder.api_path("data", path), _Newest, with_deleted=True)
     if found is None:
         return None
-    # The data of a live version may be null, too.
+    # The response has null as the data of a deleted or destroyed version. For any other version, null is its real data.
     absent = NO_DATA if found.metadata.destroyed or found.metadata.deletion_time else b"null"
     return Secret(path, versions=[replace(found.metadata, data=found.data or absent)])
 
@@ -202,7 +212,7 @@ def read_versions(remote: Remote, folder: Folder, path: str, state: State) -> Se
     versions: list[Version] = []
     size_bytes = 0
     for number, about in sorted((state.versions or {}).items()):
-        # Only the server's clock can tell whether it is deleted.
+        # A version with a `deletion_time` is read, too. That time may be in the future, and only the server's clock can tell.
         data = NO_DATA if about.destroyed else read_version(remote, folder, path, number)
         # A version that was removed after the read of the metadata counts as destroyed.
         is_destroyed = about.destroyed or not (data or about.deletion_time)

@@ -3,8 +3,9 @@
     queue ─▶ view ─▶ plans ─▶ read lease or barrier ─▶ authorizations ─▶ handlers ─▶ audit write ─▶ responses
 
 The reads of one iteration of the event loop take each step together, so its code stays in the processor's caches.
-A read has no effect, so both its audit records can follow its handler. No callback runs between the view and the audit
-write, so keys, state and devices stay the same.
+The *view* is the state that the whole batch reads. A *plan* has the namespace, the mount and the handler of a request. A read
+has no effect, so both its audit records, of the request and of the response, can follow its handler. No callback runs between
+the view and the audit write, so keys, state and audit devices stay the same.
 
 A read moves through three queues: `_authorize` takes it from the waiting reads to `Batch.checked`, `_perform` to
 `Batch.performed`, and `_format` adds its audit lines. If time runs out, the reads in between begin again in the next batch.
@@ -12,6 +13,9 @@ A read moves through three queues: `_authorize` takes it from the waiting reads 
 A read can also *leave* its batch, and go on alone after the audit write. It does so if it turns out to be a write, its
 handler is a coroutine, or its response is large. A read that may have effects leaves, too, because its request must be
 recorded before its handler runs.
+
+The pipeline has an *observer* only while requests are traced. Each read then takes all its steps at once, within its span.
+`Reader` has one subclass for the main process (`core/node/reads.py`), and one for workers (`workers/worker/reads.py`).
 """
 
 import asyncio
@@ -53,10 +57,15 @@ _READ: Final = Operation.READ
 class Read(DeferredAudit):
     """A request that changes nothing.
 
+    The base class keeps the data for its audit records in `subject`. That is None if the batch has nothing to record for it.
+
     Attributes:
-        route: an earlier result of `Planner.route`, for the state with this `revision`.
+        done: gets its outcome.
+        route: an earlier result of `Planner.route`, for the state with this `revision`: the plan, the routed request, and
+            the view of its namespace.
         is_confirmed: whether it has passed a read barrier.
-        own_audit: has its records instead, because they cannot join a batch.
+        began_ns: the time of its audit records, by the wall clock.
+        own_audit: writes its audit records if they cannot join a batch, because the read may have effects or a large body.
     """
 
     request: Request
@@ -71,7 +80,10 @@ class Read(DeferredAudit):
     outcome: Outcome | None = None
 
     def route_in(self, root: StateView) -> tuple[Plan, Request, StateView] | None:
-        """Return `route` with a newer view, if it still holds. The keys of a namespace come and go without an entry."""
+        """Return `route` with a newer view, if the state has not changed since; None if the read must be planned again.
+
+        A namespace with a seal of its own can be sealed or unsealed without a log entry, so its routes are never reused.
+        """
         assert self.route is not None, "the caller has checked that"
         plan, routed, old = self.route
         is_same = old.transaction is root.transaction and self.revision == root.transaction.revision.number
@@ -85,7 +97,9 @@ class Batch(Struct):
         is_current: whether the read lease has held after the arrival of these reads, for the state of `view`.
         styles: of the audit devices, by their paths; None without any.
         checked, performed: the reads that wait for the next step. A denied one already has its `outcome`.
-        lines: two for each of `audited`.
+        lines: by the path of each audit device, two for each of `audited`, in the same order.
+        audited, unaudited: the finished reads with their outcomes; those with audit lines, and those without.
+        unconfirmed: the reads that must pass a read barrier first, and then join a later batch.
         afterwards: the steps of reads that leave the batch.
     """
 
@@ -127,7 +141,7 @@ class Reader(ABC):
     """
 
     has_all_routes: ClassVar[bool]
-    """False in a worker, which passes a read with a planned rejection to `dispatch`: the main process may have its route."""
+    """False in a worker, which passes a read to `dispatch` if the plan rejects it: the main process may have the route."""
 
     def __init__(
         self, pipeline: Pipeline, pacer: Pacer, slow_log: SlowLog, dispatch: Callable[[Request, Done], None]
@@ -142,7 +156,10 @@ class Reader(ABC):
         self._is_scheduled = False
 
     def handle(self, request: Request, done: Done) -> None:
-        """Serve any request: `done` gets its outcome exactly once. A probable read is only planned in its batch."""
+        """Serve any request: `done` gets its outcome exactly once.
+
+        A request that looks like a plain read is queued without a plan. If its batch finds otherwise, it goes to `dispatch`.
+        """
         is_plain = not (request.body or request.arrived_sealed or is_about_system(request.path))
         if request.operation is _READ and is_plain and self._pipeline.observer is None:
             self.add(Read(request, done))
@@ -156,7 +173,7 @@ class Reader(ABC):
             self._schedule()
 
     def confirmed(self, reads: list[Read]) -> None:
-        """Serve reads that have passed a barrier, after earlier such reads and before any others."""
+        """Queue reads that have passed a read barrier: after those that passed one earlier, and before all others."""
         earlier = sum(1 for _ in takewhile(attrgetter("is_confirmed"), self._waiting))
         for position, read in enumerate(reads, earlier):
             read.is_confirmed = True
@@ -195,6 +212,7 @@ class Reader(ABC):
         self._pacer.read_count += served
 
     def _step(self, step: Callable[[Read, Batch], None], reads: deque[Read], batch: Batch) -> None:
+        """Take reads from a queue through one step, up to the limits of number and time. The rest stays in the queue."""
         now = self._slow_log.now
         first = began = now()
         for _ in range(min(len(reads), self._reads_max)):
@@ -202,12 +220,14 @@ class Reader(ABC):
                 step(read := reads.popleft(), batch)
             except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request: the others go on
                 batch.leave(self._fail, read, error)
-            if (ended := now()) - began > BLOCKING_SECONDS_MAX:  # The log takes a view, which may outdate this one.
+            # A slow read is logged only after the batch: the slow log takes a view, which may outdate that of the batch.
+            if (ended := now()) - began > BLOCKING_SECONDS_MAX:
                 batch.leave(lambda it, took: self._slow_log.ended(it.request, now() - took), read, ended - began)
             if (began := ended) - first > SECONDS_MAX:
                 break
 
     def _observe(self, read: Read, batch: Batch) -> None:
+        """Run `_authorize` within the read's trace."""
         assert self._pipeline.observer is not None, "the caller has checked that"
 
         def serve(*_: object) -> None:
@@ -219,6 +239,11 @@ class Reader(ABC):
         self._pipeline.observer.run(serve, read.request, read.done)
 
     def _authorize(self, read: Read, batch: Batch) -> None:
+        """Plan a read, and check its token and policies.
+
+        Before that check, the read goes to `dispatch` if it is no ordinary read (`is_other`), or must still be counted for a
+        rate limit. It goes to `Batch.unconfirmed` if the state may lack an acknowledged write.
+        """
         pipeline = self._pipeline
         request = read.request
         read.route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
@@ -248,6 +273,7 @@ class Reader(ABC):
             self._perform(read, batch)
 
     def _perform(self, read: Read, batch: Batch) -> None:
+        """Run the handler of a permitted read. Each read then leaves the batch, is finished, or waits for `_format`."""
         assert read.route is not None, "it was planned"
         plan, request, view = read.route
         try:

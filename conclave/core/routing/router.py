@@ -40,7 +40,7 @@ class Router:
         return self._sorted
 
     def starting_with(self, start: str, after: str = "") -> Iterator[Mount]:
-        """Yield the mounts whose paths start with a text, and sort after another one; in that order."""
+        """Yield the mounts whose paths start with `start` and sort after `after`, sorted by path."""
         mounts = self._sorted
         first = max(bisect_left(mounts, start, key=_path_of), bisect_right(mounts, after, key=_path_of))
         for position in range(first, len(mounts)):
@@ -106,10 +106,12 @@ class Router:
             by_path[mount.path] = mount
             insort(ordered, mount, key=_path_of)
             indexes.add(mount)
+        # The constructor gets only the new mounts, to count their segments. Its other results are replaced.
         router = Router(added)
         router._by_path = by_path
         router._sorted = ordered
         router._indexes = indexes
+        # After a removal, this bound may be too high, which only costs `locate` further lookups.
         router._segments_max = max(router._segments_max, self._segments_max)
         return router
 
@@ -119,7 +121,8 @@ class Router:
         The path of a mount itself may lack its slash ("secret").
         """
         found = Location(path, None, "", namespace)
-        end = -1
+        # Try each prefix, the shortest first, so that the longest match stays: "a/", "a/b/" and "a/b/c/" for "a/b/c".
+        end = -1  # the position of the slash that ends the prefix
         for _ in range(self._segments_max):
             end = path.find("/", end + 1)
             prefix = path[: end + 1] if end >= 0 else path + "/"
@@ -131,7 +134,10 @@ class Router:
         return found
 
     def info(self, mount: Mount, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> MountInfo:
-        """Return the data for the engine of one of these mounts, given the system's lifetimes, which never change."""
+        """Return the data that the engine of one of these mounts may see.
+
+        The lifetimes are the system's defaults. They never change, so the result is cached by the mount's path alone.
+        """
         known = self._infos.get(mount.path)
         if known is None:
             known = self._infos[mount.path] = mount.info(default_lease_ttl_seconds, max_lease_ttl_seconds)
@@ -144,11 +150,12 @@ class _Indexes:
     __slots__ = ("auth_mounts", "by_engine", "by_uuid", "headers", "public_mounts")
 
     def __init__(self) -> None:
-        self.auth_mounts: dict[str, Mount] = {}
-        self.by_engine: dict[EngineId, dict[str, Mount]] = {}
+        self.auth_mounts: dict[str, Mount] = {}  # by accessor
+        self.by_engine: dict[EngineId, dict[str, Mount]] = {}  # for each engine, its mounts by path
         self.by_uuid: dict[str, Mount] = {}
+        # The passed request headers are counted, so that a header stays until its last mount is removed.
         self.headers: Counter[str] = Counter()
-        self.public_mounts: dict[str, Mount] = {}
+        self.public_mounts: dict[str, Mount] = {}  # by path
 
     def copy(self) -> _Indexes:
         copied = _Indexes()
@@ -179,6 +186,7 @@ class _Indexes:
 
 
 def _passed_headers(mount: Mount) -> Counter[str]:
+    """Count the headers that a mount passes to its engine. Those of built-in mounts, such as `sys/`, do not count."""
     return Counter(() if mount.path in FIXED_PATHS else map(str.lower, mount.passthrough_request_headers))
 
 

@@ -1,4 +1,7 @@
-"""Key shares: their text form, and their collection until the threshold is reached. Pure."""
+"""Key shares: their text form, and their collection until the threshold is reached. Pure.
+
+Shamir's scheme splits a key into *shares*. A certain number of them, the *threshold*, restores the key.
+"""
 
 import base64
 import binascii
@@ -15,6 +18,7 @@ SHARE_BYTES_MIN: Final = 16
 _LABEL: Final = re.compile(r"^[\"']?(?:unseal|recovery)?key(?:share)?\d{0,3}[\"']?:", re.IGNORECASE)
 """The label before a share in the output of `operator init`, without white space: "Unseal Key 1: "."""
 _FOR_ADDRESSES: Final = str.maketrans("-_", "+/")
+"""Converts the URL-safe alphabet of base64 to the standard one."""
 
 
 def parse_share(text: str) -> bytes:
@@ -30,6 +34,8 @@ def parse_share(text: str) -> bytes:
     try:
         share = binascii.unhexlify(word)
     except binascii.Error, ValueError:
+        # Four characters of base64 give three bytes. Missing padding is added only to a text that is long enough for a
+        # share, so a short word without its padding is rejected as invalid, and not as a short key.
         is_long = len(word) * 3 // 4 >= SHARE_BYTES_MIN
         padding = "=" * (-len(word) % 4) if is_long else ""
         try:
@@ -47,7 +53,11 @@ def encode_share(share: bytes) -> str:
 
 
 class Progress:
-    """The entered shares; a repeated share counts once."""
+    """The entered shares; a repeated share counts once.
+
+    Attributes:
+        nonce: a random id of this attempt, which the API shows; empty until the first share is entered.
+    """
 
     def __init__(self) -> None:
         self.nonce = ""
@@ -82,6 +92,7 @@ class Progress:
             return None
         shares = self._shares
         self.reset()
+        # With a threshold of one, the share is the key itself.
         if threshold == 1:
             return shares[0]
         try:

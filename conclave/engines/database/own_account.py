@@ -1,6 +1,10 @@
 """Keeps a stored or imported static role from showing the password of an account with which a connection logs in.
 
-In MySQL, the same name at another host is another account. Only the database can tell them apart.
+A static role manages an existing database account, and shows its password. If that is the *own account* of one of the mount's
+connections, a reader would get the mount's rights. A write of such a role is rejected. But a role may be imported, or older
+than the connection, so reads and reports check it, too (`sdk/root_credentials/own_account.py`).
+
+In MySQL, the same name at another host is another account, a *namesake*. Only the database can tell them apart.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,7 +22,13 @@ COMPARED_MAX: Final = 64
 
 
 def read_unless_own(ctx: Context, name: str, read: Callable[[], Response | Later]) -> Response | Later:
-    """Call `read`, unless the role has a connection's account. Only a role with the same user name waits for that check."""
+    """Call `read`, unless the role has a connection's account.
+
+    The result is a coroutine if the role has the user name and a server of a connection, because the database is then asked.
+
+    Raises:
+        InvalidRequest: the role has a connection's account, or the database cannot rule that out.
+    """
     role = STATIC_ROLES.get(ctx, name)
     if role is None:
         return read()
@@ -38,6 +48,7 @@ def read_unless_own(ctx: Context, name: str, read: Callable[[], Response | Later
 def risks_of_static_role(ctx: Context, name: str) -> Iterator[Risk]:
     """Yield the risk of a static role that has a connection's account."""
     role = STATIC_ROLES.get(ctx, name)
+    # The database is not asked here, so a possible namesake is not reported.
     if role and not all(_may_be_namesake(role, each) for each in _with_same_user(ctx, role)):
         yield own_account_risk()
 
@@ -49,7 +60,8 @@ def _may_be_namesake(role: StaticRole, connection: Connection) -> bool:
 
 def _with_same_user(ctx: Context, role: StaticRole) -> list[Connection]:
     """Return the connections that have the user name and a server of a role."""
+    # Only the first piece of the listing is taken, so that this needs one step. For a large directory, it may be empty.
     listed = next(sorted_pieces(ctx.storage, "config"))[:COMPARED_MAX]
     connections = {name: ctx.storage.recall(CONNECTIONS.path(name), Connection) for name in (role.db_name, *listed)}
-    used = connections[role.db_name]
+    used = connections[role.db_name]  # the role's own connection
     return [each for each in connections.values() if each and has_same_user(role, used, each)]

@@ -1,5 +1,8 @@
 """Impersonated accounts: the mount's own account requests their access tokens, so they need no key.
 
+The mount's *own account* is the service account with which it calls Google. An impersonated account is a record that names
+another, existing service account.
+
 Source: IAM Credentials v1, `generateAccessToken`.
 """
 
@@ -35,10 +38,11 @@ TOKEN_SECONDS: Final = 3600
 TOKEN_SECONDS_MAX: Final = 12 * 3600
 """Google's limit; more than an hour needs an organization policy."""
 REPORTED_IMPERSONATED: Final = roles_in(f"{IMPERSONATED}/")
+"""Declares these records as roles for the reports, which also need to know when each was used (`ctx.note_use`)."""
 
 
 class Impersonated(Struct, frozen=True, array_like=True):
-    """An impersonated account, with the names of a read. New fields go last, with defaults."""
+    """The stored record. A read returns its fields under these names. New fields go last, with defaults."""
 
     service_account_email: str
     service_account_project: str
@@ -83,12 +87,14 @@ class ImpersonatedOperations(Engine):
             raise InvalidRequest("ttl cannot be more than 12 hours")
         known = ctx.storage.get(path, Impersonated)
         if known is None:
+            # This rejects missing or invalid scopes before Google is called.
             accounts.read_scopes(body.token_scopes or [])
             found = await accounts.existing_account(google_of(ctx), body.service_account_email)
             known = Impersonated(found.email, found.project_id)
         await check_not_own(ctx, known.service_account_email)
 
         def store(step: MountContext) -> Response:
+            # Another request may have written or deleted the record during the calls above, so it is read again.
             account = step.storage.get(path, Impersonated)
             if account:
                 accounts.check_same_email(account.service_account_email, body.service_account_email)
@@ -130,6 +136,7 @@ class ImpersonatedOperations(Engine):
             "POST", "iamcredentials", path, value | {"lifetime": f"{seconds}s"}, verb="generateAccessToken"
         )
         token = result(reply, _Generated)
-        # The time of `ctx` is from before the call, so a slow call would lengthen `token_ttl`.
+        # The response's `token_ttl` is the expiry minus the time of `ctx`, which is from before the call. After a slow call,
+        # Google's expiry would therefore give more than `seconds`.
         expires_seconds = min(int(token.expire_time.timestamp()), ctx.wall_ns // NANOSECONDS + seconds)
         return token_response(ctx, token.access_token, expires_seconds)

@@ -3,6 +3,8 @@
 A record is found by its id or name. Writing to an unknown id is an error; writing to an unknown name creates the record.
 Removing a missing record is no error, and an empty listing is `NotFound`, as everywhere in Vault. There may be many thousands
 of records, so listings are read in steps (`listings.py`).
+
+The functions after the class are shared by the handlers of `identity/`.
 """
 
 from abc import ABC, abstractmethod
@@ -26,6 +28,7 @@ PIECE: Final = 128
 """Records read before yielding to other requests; fewer if they are large."""
 
 
+# The fields of requests that hold an id, or a list of ids.
 _IDS: Final = frozenset(
     {
         "alias_id",
@@ -184,12 +187,18 @@ class Records[Record: (Entity, Group), Fields: Written](ABC):
         """List a page of ids, with a summary of each record."""
         records = self.listing().of_ids(page, auth_mounts(self.ctx))
         info = {record.id: await self.summary(record) async for record in records}
+        # The listing has selected the page already. With the empty `Page`, `list_keys` takes all ids in their order.
         return Response({"key_info": info, **list_keys(info, Page()).data})
 
     async def list_names(self, page: NamePage) -> Response:
-        """List a page of names. A whole listing is sorted by their exact spelling, like other lists."""
+        """List a page of names.
+
+        A page keeps the order of the index of names, which ignores case. A whole listing is sorted by the exact spelling,
+        like other lists.
+        """
         names = [record.name async for record in self.listing().of_names(page)]
-        return list_keys(names if page.after or page.limit > 0 else sorted(names), Page())
+        is_paged = page.after or page.limit > 0
+        return list_keys(names if is_paged else sorted(names), Page())
 
 
 def in_pieces[T](records: Iterable[T]) -> AsyncIterator[T]:
@@ -198,7 +207,7 @@ def in_pieces[T](records: Iterable[T]) -> AsyncIterator[T]:
 
 
 def changes(record: Entity | Group, body: Written) -> dict[str, Any]:
-    """Return the common fields after a write; missing ones stay unchanged."""
+    """Return the values of the common fields after a write. A field that the request omits keeps the record's value."""
     return {
         "name": body.name or record.name,
         "policies": record.policies if body.policies is None else _policies(body.policies),
@@ -226,7 +235,8 @@ def identities(ctx: RequestContext) -> Identities:
 def new_group(ctx: RequestContext, name: str = "") -> Group:
     """Return a group that is not stored yet; by default with a generated name."""
     groups = identities(ctx).groups
-    # This may write: without any group, there are no older memberships to index, so the index is marked as complete.
+    # The index of memberships may still lack those of older groups. Before the first group, there are none, so this call
+    # then writes a record that marks the index as complete.
     groups.index.begin_if_empty()
     return groups.new(name)
 

@@ -1,7 +1,14 @@
-"""The records of a pki mount of Vault or OpenBao; `acme_importing.py` has those of ACME.
+"""Imports the records of a pki mount from a snapshot of Vault or OpenBao; `acme_importing.py` has those of ACME.
 
 Issuers and keys keep their ids. The CRLs are built again at the end, and continue the old numbers. Both servers upgrade old
 records only when they read them, so a snapshot can have every earlier form.
+
+`ctx.source` has the old mount's records. `with ctx.item(path, kind, *records)` imports one object, and *catches its errors*:
+it undoes the block's writes, reports the object, and goes on after the block. It counts the object under `kind`, unless that
+is empty. It also reports the fields of `records` that were never read, except those passed to `Record.ignore`.
+
+The *catalog* has the mount's issuers and keys. An *authority* is all issuers with the same subject and key, and has one CRL
+(`store/catalog.py`).
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -45,6 +52,7 @@ from conclave.sdk.importing.fitting import fitted
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 _USAGE_BITS: Final = {ISSUING: 2, CRL_SIGNING: 4, OCSP_SIGNING: 8}
+"""The old servers store an issuer's `usage` as the sum of these bits."""
 _SIGNATURE_ALGORITHMS: Final = {
     0: "",
     4: "SHA256WithRSA",
@@ -68,8 +76,9 @@ _ROLE_LISTS: Final = {
     "ou": "ou_list",
     "organization": "organization_list",
 }
-"""Old roles have a string with commas under the API's name."""
+"""The stored name of a role's list, by its name in the API. Older roles have a string with commas under the API's name."""
 _ROLE_SPECIALS: Final = ("ttl", "max_ttl", "not_before_duration", "allowed_ip_sans_cidr", *_ROLE_LISTS)
+"""The fields of a role that `_role_fields` must convert."""
 
 
 class PkiImporter(Importer):
@@ -94,7 +103,8 @@ class PkiImporter(Importer):
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
         serial = Record(lease.internal_data).text("serial_number")
         stored = find_certificate(ctx.storage, serial)
-        # Early versions gave leases to authorities. Later ones do not revoke an authority when its lease expires.
+        # Early versions of Vault gave leases to CA certificates. Later ones do not revoke a CA when its lease expires. So the
+        # imported lease names no certificate.
         if stored and is_authority(stored.certificate):
             serial = ""
         return ImportedLease(LeasedCertificate(serial))
@@ -122,13 +132,18 @@ def _import_settings(ctx: ImportContext) -> None:
     if record := ctx.source.record("config/auto-tidy"):
         with ctx.item("config/auto-tidy", "", record):
             last_run = ctx.source.record("config/auto-tidy-last-run") or Record({})
-            tidy.resume(ctx, _auto_tidy(record), ctx.from_wall(last_run.time_ns("LastRunTime")) or ctx.now_ns)
+            auto_tidy = _auto_tidy(record)
+            last_run_ns = ctx.from_wall(last_run.time_ns("LastRunTime")) or ctx.now_ns
+            tidy.resume(ctx, auto_tidy, last_run_ns)
 
 
 def _fitted[S: Struct](
     ctx: ImportContext, path: str, fields: dict[str, Any], convert: Callable[[dict[str, Any]], S]
 ) -> S:
-    """Convert settings that do not restrict issuance, without those that are rejected."""
+    """Convert settings, and omit and report each one that `convert` rejects.
+
+    Any of them may be omitted, so this is only for settings that do not restrict issuance.
+    """
 
     def attempt(changed: dict[str, Any]) -> str:
         try:
@@ -137,7 +152,7 @@ def _fitted[S: Struct](
             return str(error)
         return ""
 
-    result = fitted(fields, attempt, fields)
+    result = fitted(fields, attempt, optional=fields)
     for change in result.changes:
         ctx.note(path, change, "write that setting again; the response says what is wrong with it")
     return convert(result.settings)
@@ -150,7 +165,7 @@ def _crl_settings(fields: dict[str, Any]) -> CrlSettings:
 
 
 def _urls(record: Record) -> Urls:
-    """Both servers accept URLs without a scheme, which `Urls.check` would reject."""
+    """Convert URLs without `Urls.check`, which rejects those without a scheme. Both old servers accept them."""
     urls = _converted(Urls, record.take(*Urls.__struct_fields__))
     for name, listed in urls.by_field().items():
         if not all(url.isascii() for url in listed):
@@ -173,7 +188,7 @@ def _set_values(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _converted[S: Struct](kind: type[S], fields: Mapping[str, Any]) -> S:
-    """Return a record with exactly these values; a request's fields would be trimmed and split."""
+    """Return a struct with exactly these values. The conversion for a request's fields would trim and split them."""
     try:
         return msgspec.convert(fields, kind)
     except msgspec.ValidationError as error:
@@ -209,10 +224,12 @@ def _imported_catalog(ctx: ImportContext) -> Catalog:
 
 
 def _default_first(ctx: ImportContext, directory: str, default_id: str) -> Iterator[tuple[str, Record]]:
-    """Yield the records of a directory. The default must not be among those beyond the catalog's limit."""
+    """Yield the records of a directory with their ids. The default comes first, so that a full catalog cannot reject it."""
     if default := ctx.source.record(directory + default_id):
         yield default_id, default
-    yield from (each for each in ctx.source.records(directory) if each[0] != default_id)
+    for record_id, record in ctx.source.records(directory):
+        if record_id != default_id:
+            yield record_id, record
 
 
 def _add_key(ctx: ImportContext, catalog: Catalog, key_id: str, record: Record) -> None:
@@ -262,7 +279,7 @@ def _issuer_settings(ctx: ImportContext, issuer_id: str, record: Record) -> Issu
     if algorithm is None:
         reason = "Conclave lacks its revocation_signature_algorithm, and uses the default for its key"
         ctx.note(f"issuer/{issuer_id}", reason, "check that your clients accept its CRL")
-    urls = Urls()
+    urls = Urls()  # If the block fails, the issuer is imported without its URLs.
     with ctx.item(f"issuer/{issuer_id} (its URLs)"):
         urls = _urls(record.child("aia_uris"))
     return IssuerSettings(
@@ -277,7 +294,10 @@ def _issuer_settings(ctx: ImportContext, issuer_id: str, record: Record) -> Issu
 
 
 def _keep_chain(ctx: ImportContext, catalog: Catalog, issuer: Issuer) -> None:
-    """Make the old chain a manual one if Conclave computes another, as it can between cross-signed issuers."""
+    """Keep the chain that the old server returned for an issuer.
+
+    Conclave may compute another chain, as between cross-signed issuers. The old one then becomes the `manual_chain`.
+    """
     issuer.settings.manual_chain = [each for each in issuer.settings.manual_chain if each in catalog.issuers]
     record = ctx.source.record(f"config/issuer/{issuer.id}") or Record({})
     id_by_pem = {each.pem: each.id for each in catalog.issuers.values()}
@@ -297,6 +317,7 @@ def _add_bundle(ctx: ImportContext, catalog: Catalog, bundle: Record) -> None:
     """Import the single authority of an old mount, unless the server has already made issuers of it."""
     authority_pem = bundle.text("certificate")
     chain = bundle.texts("ca_chain")
+    # When the old server makes issuers of the bundle, it records the hash of the bundle's certificates here.
     log = ctx.source.record("config/legacyMigrationBundleLog") or Record({})
     bundle_text = "".join([authority_pem, *chain])
     if log.integer("migrationVersion") and log.text("hash") == sha256(bundle_text.encode()).hexdigest():
@@ -327,7 +348,7 @@ class _Inventory:
         self._ctx = ctx
         self._catalog = catalog
         self._by_reference = {issuer.reference: issuer.authority for issuer in catalog.issuers.values()}
-        self._authorities = set(catalog.authorities())
+        self._authorities = set(catalog.authorities())  # only those that have an issuer
 
     def import_all(self) -> None:
         ctx = self._ctx
@@ -347,7 +368,11 @@ class _Inventory:
                     self._revoke(issuer.certificate, issuer.parent, issuer.revoked_ns)
 
     def _authority(self, certificate: Certificate) -> str:
-        """Return the signer. A deleted one is remembered, so that its revocations apply if it is imported again."""
+        """Return the id of the authority that has signed a certificate.
+
+        If its issuer was deleted, a *reference* stands in for the id: a hash of the signer's name and key identifier. The
+        catalog remembers the reference, so that the revocations apply if that issuer is imported again.
+        """
         if authority := self._catalog.authority_of(certificate):
             return authority
         reference = signer_reference(certificate)
@@ -392,6 +417,7 @@ def _build_crls(ctx: ImportContext, catalog: Catalog) -> None:
             if issuer := catalog.issuers.get(issuer_id):
                 store = CrlStore(ctx.storage, issuer.authority)
                 state = store.state()
+                # The old server stores the number of the next CRL, and Conclave that of the last one.
                 next_number = config.child("crl_number_map").integer(crl_id)
                 store.save(structs.replace(state, crl_number=max(state.crl_number, next_number - 1)))
     for issuer in catalog.issuers.values():

@@ -3,7 +3,8 @@
 `cryptography` reads strict input directly, and all other input after `repair.py`. Signatures are verified over the original
 bytes, and those are kept. Everything is parsed at once, so that later code meets no parsing errors.
 
-An extension with an unreadable value becomes an `UnrecognizedExtension`, unless it limits the use of a certificate.
+An extension with an unreadable value becomes an `UnrecognizedExtension`. But if the extension limits the use of a certificate
+(`_LIMITING`), the certificate is rejected, because that limit could not be enforced.
 """
 
 import binascii
@@ -72,6 +73,7 @@ class Certificate:
 
     def __init__(self, der: bytes) -> None:
         self.der = der
+        # `_parts` has the original bytes of the fields of a repaired certificate, and is None for a strict one.
         self.view, self.extensions, self._parts = _load(der, x509.load_der_x509_certificate, is_request=False)
         self.is_strict = self._parts is None
         self.subject = self.view.subject
@@ -127,6 +129,7 @@ class Certificate:
         if self.issuer != issuer.subject:
             return False
         if not (self.is_strict and issuer.is_strict):
+            # The library would check the repaired bytes, so the original ones are compared and verified here.
             is_named = self.issuer_der == issuer.subject_der
             return is_named and _verifies(
                 self.view, self.tbs_certificate_bytes, issuer.public_key(), accepts_sha1=False
@@ -145,6 +148,7 @@ class Request:
         self._view, self.extensions, self._parts = _load(der, x509.load_der_x509_csr, is_request=True)
         self.is_strict = self._parts is None
         self.subject = self._view.subject
+        # `extensions_to_copy` checks the other limiting extensions, for a caller that takes them over.
         _check_limits(self.extensions, only=ExtensionOID.SUBJECT_ALTERNATIVE_NAME)
 
     def public_key(self) -> CertificatePublicKeyTypes:
@@ -156,7 +160,10 @@ class Request:
         return self._view.public_key()
 
     def is_signed_by(self, key: CertificatePublicKeyTypes) -> bool:
-        """Tell whether its own key has signed it. SHA-1 of older devices counts: this only proves that they have the key."""
+        """Tell whether it is signed by `key`, which must be its own `public_key`.
+
+        SHA-1, which older devices use, is accepted: this signature only proves that the requester has the private key.
+        """
         with suppress(*LIBRARY_ERRORS):
             if self.is_strict and self._view.is_signature_valid:
                 return True
@@ -203,7 +210,7 @@ def _load[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
 
     try:
         parts = repair.request_parts(der) if is_request else repair.certificate_parts(der)
-        readable, unreadable = _sorted_extensions(parts, load)
+        readable, unreadable = _split_extensions(parts, load)
         view = _parsed(load(parts.assemble(readable)))
         found = list(view.extensions) + [_unrecognized(each) for each in unreadable]
     except LIBRARY_ERRORS as error:
@@ -219,7 +226,7 @@ def _parsed[Signed: (x509.Certificate, x509.CertificateSigningRequest)](view: Si
     return view
 
 
-def _sorted_extensions[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
+def _split_extensions[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
     parts: Parts, load: Callable[[bytes], Signed]
 ) -> tuple[list[Extension], list[Extension]]:
     """Return the extensions that the library reads after their repair, and the others."""
@@ -227,7 +234,8 @@ def _sorted_extensions[Signed: (x509.Certificate, x509.CertificateSigningRequest
     unreadable = []
     for given in parts.extensions:
         try:
-            if repaired := given.repaired():
+            if repaired := given.repaired():  # An extension whose value is an empty list is dropped.
+                # The library parses all extensions together, so each is tried in an object that has no other.
                 _ = load(parts.assemble([repaired])).extensions
                 readable.append(repaired)
         except LIBRARY_ERRORS:
@@ -241,6 +249,7 @@ def _unrecognized(given: Extension) -> x509.Extension[x509.ExtensionType]:
 
 
 def _check_limits(extensions: x509.Extensions, only: x509.ObjectIdentifier | None = None) -> None:
+    """Raise `ValueError` if a limiting extension is unreadable; with `only`, check just that extension."""
     for each in extensions:
         if isinstance(each.value, x509.UnrecognizedExtension) and each.oid in _LIMITING and only in (None, each.oid):
             raise ValueError(f"the extension for {_LIMITING[each.oid]} is malformed")
@@ -249,6 +258,7 @@ def _check_limits(extensions: x509.Extensions, only: x509.ObjectIdentifier | Non
 def _verifies[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
     view: Signed, signed: bytes, key: CertificatePublicKeyTypes, *, accepts_sha1: bool
 ) -> bool:
+    """Tell whether the signature in `view` is that of `key` over the bytes `signed`. MD5 is never accepted."""
     try:
         digest = view.signature_hash_algorithm
         oid = view.signature_algorithm_oid

@@ -1,4 +1,11 @@
-"""The configuration of a pod's agent, from its annotations. Vault's and OpenBao's agents read it too."""
+"""The configuration of a pod's agent, from its annotations. Vault's and OpenBao's agents read it too.
+
+The injector can add two agents to a pod. The *init container* writes the secrets to files and exits, before the application
+starts. The *sidecar* runs beside the application, and keeps the files current.
+
+`notes` are the pod's annotations, by their names without a prefix, and with the injector's defaults. `filled` drops the
+entries whose value is empty, false or 0, so that the agent's own defaults apply to them.
+"""
 
 import json
 import posixpath
@@ -15,7 +22,9 @@ CACHE_DIRECTORY: Final = "/vault/agent-cache"
 _DEFAULT_TEMPLATES: Final = {
     "map": "{{ range $key, $value := .Data }}{{ $key }}: {{ $value }}\n{{ end }}",
     "json": "{{ toJSON .Data }}\n",
-    "env": (  # for a shell to source; it takes the fields out of the envelope of KV version 2
+    # For a shell to source: a line `export KEY='value'` for each field, also within the envelope of KV version 2. In a key,
+    # "_" replaces each character that a variable's name cannot have. It also goes before a name that Bash would evaluate.
+    "env": (
         '{{ $fields := .Data }}{{ if and (index .Data "metadata") (index .Data "data") }}{{ $fields = .Data.data }}{{ end }}'
         '{{ range $key, $value := $fields }}export {{ regexReplaceAll "^[0-9]|[^A-Za-z0-9_]" "_" $key'
         ' | regexReplaceAll "^(' + EVALUATED_KEYS + ')$" "_$1" }}='
@@ -46,7 +55,7 @@ def agent_config(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
         },
         "template": _templates(notes),
         "template_config": _template_settings(notes),
-        "telemetry": {key: _json_or_text(value) for key, value in _family(notes, "agent-telemetry-").items()},
+        "telemetry": {key: _json_or_text(value) for key, value in _with_prefix(notes, "agent-telemetry-").items()},
         "disable_idle_connections": notes.words("agent-disable-idle-connections"),
         "disable_keep_alives": notes.words("agent-disable-keep-alives"),
     }
@@ -76,7 +85,7 @@ def tls_settings(notes: Annotations) -> Json:
 
 
 def secret_names(notes: Annotations) -> list[str]:
-    """Return the NAME of each file that the annotations request."""
+    """Return the NAME of each file that an annotation such as `agent-inject-secret-NAME` requests."""
     names = set()
     for start in ("agent-inject-secret-", "agent-inject-template-file-"):
         for name in notes.suffixes(start):
@@ -104,11 +113,12 @@ def shares_cache(notes: Annotations) -> bool:
 
 def _method(notes: Annotations, token_file: str) -> Json:
     kind = notes.text("auth-type")
-    config = _family(notes, "auth-config-") | filled({"role": notes.text("role")})
+    config = _with_prefix(notes, "auth-config-") | filled({"role": notes.text("role")})
     if kind == "kubernetes":
         if not config.get("role"):
             raise InvalidPod(f"no Vault role found: set {PREFIX}role")
-        if not config.setdefault("token_path", token_file):
+        config.setdefault("token_path", token_file)
+        if not config["token_path"]:
             raise InvalidPod(
                 "failed to find service account volume mount: "
                 f"turn on automountServiceAccountToken, or set {PREFIX}agent-service-account-token-volume-name"
@@ -154,6 +164,7 @@ def _template(notes: Annotations, name: str) -> Json:
 
 
 def _source(notes: Annotations, name: str) -> Json:
+    """Return the keys that give a template its text: from an annotation, from a file, or else a default for the secret."""
     if contents := notes.exact(f"agent-inject-template-{name}"):
         source = {"contents": contents}
     elif file := notes.text(f"agent-inject-template-file-{name}"):
@@ -180,11 +191,12 @@ def _template_settings(notes: Annotations) -> Json:
 
 def _proxy(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
     """Return the blocks for the cache and the local listener."""
+    # The init container has a cache only to hand it over to the sidecar.
     has_cache = shares_cache(notes) if is_init else notes.flag("agent-cache-enable")
     can_quit = not is_init and notes.flag("agent-enable-quit")
     if not (has_cache or can_quit):
         return {}
-    port = notes.number("agent-cache-listener-port", 65535)
+    port = notes.number("agent-cache-listener-port", maximum=65535)
     listener: Json = {"type": "tcp", "address": f"127.0.0.1:{port}", "tls_disable": True}
     cache: Json = {}
     if can_quit:
@@ -198,7 +210,8 @@ def _proxy(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
     return {"listener": [listener], "cache": cache}
 
 
-def _family(notes: Annotations, start: str) -> Json:
+def _with_prefix(notes: Annotations, start: str) -> Json:
+    """Return the annotations that begin with `start` as keys of a block: `auth-config-token-path` gives `token_path`."""
     return {key.replace("-", "_"): notes.text(start + key) for key in notes.suffixes(start)}
 
 

@@ -19,7 +19,11 @@ _ARN: Final = re.compile(
 
 
 class Principal(Struct, frozen=True):
-    """A user or a role. It has no path, because the ARN of a role's session has none."""
+    """A user or a role.
+
+    IAM can put a *path* before the name, as "team/" in `role/team/NAME`. It is not kept here, because the ARN of a role's
+    session has none.
+    """
 
     partition: str
     account: str
@@ -65,17 +69,24 @@ def principal_of(arn: str) -> Principal:
 
 
 def is_wildcard(bound: str) -> bool:
+    """Tell whether an ARN to which a role of this auth method is bound is a pattern for `matches`."""
     return bound.endswith("*")
 
 
 def matches(wildcard: str, arn: str) -> bool:
-    """Compare as Vault does: a `*` counts only at the end and at the start, and alone it matches nothing."""
+    """Compare a pattern that ends with `*`, as Vault does.
+
+    A `*` counts only at the end and at the start, and alone it matches nothing.
+    """
     if wildcard == "*":
         return False
-    return wildcard[1:-1] in arn if wildcard.startswith("*") else arn.startswith(wildcard[:-1])
+    if wildcard.startswith("*"):
+        return wildcard[1:-1] in arn
+    return arn.startswith(wildcard[:-1])
 
 
 def may_match(wildcard: str, principal: Principal) -> bool:
-    """Tell whether a wildcard matches a principal with some path."""
-    start = f"{principal.account_prefix}{principal.kind}/"
+    """Tell whether a wildcard may match a principal, whose path is unknown. If not, IAM need not be asked for the path."""
+    start = f"{principal.account_prefix}{principal.kind}/"  # the part of its ARN before the path
+    # A wildcard that starts with `*`, or goes on after `start`, may depend on the path. Any other must match `start` itself.
     return wildcard != "*" and (wildcard.startswith(("*", start)) or matches(wildcard, start))

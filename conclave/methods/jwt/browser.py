@@ -2,7 +2,8 @@
 
 A login begins with the address of the provider's login page (`page_address`). The browser returns with a code, which is
 exchanged for an ID token (`exchanged`), or with the ID token itself. The server keeps nothing in between: the `state` in the
-address is an encrypted record of the login, so any node can finish it. The method ensures that a `state` gives one token.
+address is an encrypted record of the login, so any node can finish it. `method.py` records each used `state`, so that it
+gives only one token.
 
 Source: OpenID Connect Core 1.0, sections 3.1 and 3.2; RFC 7636 (PKCE).
 """
@@ -33,7 +34,8 @@ LOGIN_SECONDS_MAX: Final = 600
 """Time limit for the login at the provider."""
 ADDRESS_CHARACTERS_MAX: Final = 1024
 NONCE_CHARACTERS_MAX: Final = 256
-_NONCE_BYTES: Final = 12
+_CIPHER_NONCE_BYTES: Final = 12
+"""The nonce of AES-GCM at the start of a `state`. It has nothing to do with the nonces of the ID token and the client."""
 _NAMESPACE: Final = ",ns="
 """A `state` may end with this text and the namespace, so that the client knows where to send the callback."""
 
@@ -80,7 +82,7 @@ class BegunLogin(Struct, frozen=True, array_like=True):
         return hashlib.sha256(b"id" + self.secret).hexdigest()
 
     def sealed(self, key: bytes, random_bytes: bytes, namespace: str = "") -> str:
-        """Return the text of the `state`."""
+        """Return the text of the `state`. `random_bytes` is the cipher's nonce: 12 new bytes for each call."""
         state = _text(random_bytes + AESGCM(key).encrypt(random_bytes, msgspec.msgpack.encode(self), None))
         return state + _NAMESPACE + namespace if namespace else state
 
@@ -90,7 +92,7 @@ def opened(state: str, key: bytes, now_seconds: float) -> BegunLogin | None:
     state = state.partition(_NAMESPACE)[0]
     try:
         sealed = base64_text.decode_url(state)
-        content = AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
+        content = AESGCM(key).decrypt(sealed[:_CIPHER_NONCE_BYTES], sealed[_CIPHER_NONCE_BYTES:], None)
         begun = msgspec.msgpack.decode(content, type=BegunLogin)
     except ValueError, InvalidTag:
         return None
@@ -107,11 +109,13 @@ def allowed_redirect(address: str, config: Config, role: Role) -> tuple[str, str
     base, _, query = address.partition("?")
     pairs = parse_qsl(query, keep_blank_values=True)
     namespace = dict(pairs).get("namespace", "") if config.has_namespace_in_state else ""
-    others = urlencode(sorted(pair for pair in pairs if pair[0] != "namespace"))
+    others = urlencode(sorted((name, value) for name, value in pairs if name != "namespace"))
     shortened = f"{base}?{others}" if others else base
     if namespace and redirect_uris.is_allowed(shortened, role.allowed_redirect_uris):
         return shortened, namespace
-    return address if redirect_uris.is_allowed(address, role.allowed_redirect_uris) else "", ""
+    if redirect_uris.is_allowed(address, role.allowed_redirect_uris):
+        return address, ""
+    return "", ""
 
 
 def page_address(endpoint: str, config: Config, role: Role, begun: BegunLogin, state: str) -> str:
@@ -176,7 +180,8 @@ async def user_information(provider: Provider, access_token: str, subject: str) 
 
 
 async def _user_information(provider: Provider, address: str, access_token: str, subject: str) -> Mapping[str, Any]:
-    with within(seconds_left() / 2):  # The login goes on without it, and may still need a directory.
+    # This call gets only half of the time left. If it fails, the login goes on, and may still have to ask a directory.
+    with within(seconds_left() / 2):
         reply = await provider.call("GET", address, headers={"Authorization": f"Bearer {access_token}"})
     if not reply.is_success:
         raise Unavailable(f"the request for user information fails: {reply.status} {reply.reason}")
@@ -200,13 +205,15 @@ def check_id_token(
         raise BadToken("invalid nonce")
     if not isinstance(claims.get("sub"), str) or not claims["sub"]:
         raise BadToken("missing subject (sub) claim")
-    heard = audiences(claims)
-    if len(heard) > 1 and config.client_id not in heard:
+    token_audiences = audiences(claims)
+    if len(token_audiences) > 1 and config.client_id not in token_audiences:
         raise BadToken("invalid audience (aud) claim: the client is not among the audiences")
     check_audience(claims, role.bound_audiences or [config.client_id])
     authorized = claims.get("azp")
     # `azp` names the client for which the token was issued. It may be missing only if this client is the sole audience.
-    if (len(heard) > 1 or authorized is not None or config.client_id not in heard) and authorized != config.client_id:
+    is_sole_audience = len(token_audiences) == 1 and config.client_id in token_audiences
+    is_rightly_missing = authorized is None and is_sole_audience
+    if authorized != config.client_id and not is_rightly_missing:
         raise BadToken("invalid authorized party (azp)")
     if not claims.get("exp"):
         raise BadToken("missing expiration time (exp) claim")
@@ -217,11 +224,17 @@ def check_id_token(
         logged_in = claims.get("auth_time")
         if not isinstance(logged_in, (int, float)) or isinstance(logged_in, bool):
             raise BadToken("missing auth_time claim when max age was requested")
+        # The user's login at the provider is checked like a token that was issued then, and lasts for `max_age`.
         check_times({"iat": logged_in, "exp": logged_in + role.max_age_seconds}, Leeways(), now_seconds)
 
 
 def check_hashes(claims: Mapping[str, Any], algorithm: str, **values: str) -> None:
-    """Check that an ID token belongs to the values that came with it, by the names of the claims with their hashes.
+    """Check that an ID token belongs to the access token and the code that came with it.
+
+    Args:
+        algorithm: of the token's signature, such as "RS256". Its number selects the hash function, here SHA-256.
+        values: each by the name of the claim that has the first half of its hash, as in `at_hash=access_token`. An empty
+            value, and a missing or empty claim, are not checked.
 
     Raises:
         BadToken: a hash differs.

@@ -1,4 +1,9 @@
-"""The checks of a login or renewal that need the cluster. They tell a rejection of the client from a failed call."""
+"""The checks of a login or renewal that need the Kubernetes cluster. They tell a rejection of the client from a failed call.
+
+A client logs in with the token of its service account. In a *review* (TokenReview), the API server says whether that token is
+valid. The auth method calls the API server with its *own token*, such as `token_reviewer_jwt`, or else with the client's.
+If the API server rejects a call, that raises `InvalidRequest`.
+"""
 
 import logging
 from collections.abc import Awaitable
@@ -22,6 +27,7 @@ _NO_REVIEWER: Final = f"{DENIED}: without token_reviewer_jwt, a renewal needs th
 _REVIEWS: Final = "API server (TokenReview)"
 _OBJECTS: Final = "API server (namespaces and service accounts)"
 PROVIDERS: Final = (_REVIEWS, _OBJECTS)
+"""The names under which the mount's health shows the two kinds of calls."""
 
 
 class Reviewer:
@@ -45,12 +51,13 @@ class Reviewer:
         """Let the cluster review a token, and check the labels of its namespace if the role does not name it.
 
         Args:
-            is_renewal: the token may have expired. Operators log in with tokens of ten minutes, and then renew for days.
+            is_renewal: `token` is that of the original login, and may have expired: operators log in with tokens of ten
+                minutes, and then renew for days. It is then enough that its service account and its pod still exist.
         """
         try:
             verdict = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
         except InvalidRequest as rejection:
-            if self.has_own_token:  # this says nothing about the client's token
+            if self.has_own_token:  # The method's own call was rejected, which says nothing about the client's token.
                 raise Unavailable(*rejection.messages) from None
             log.info("a client's token may not request its own review", extra={"reason": str(rejection)})
             raise PermissionDenied(_NO_REVIEWER if is_renewal else DENIED) from None
@@ -78,6 +85,7 @@ class Reviewer:
     async def check_labels(self, role: Role, namespace: str) -> None:
         """Check the labels of a namespace against the role's selector."""
         try:
+            # A role that an older version has stored has only the selector's text.
             selector = role.selector or await stored_selector(self._ctx, role.namespace_selector)
             labels = await self._watched(_OBJECTS, self._server.namespace_labels(namespace))
         except InvalidRequest as rejection:

@@ -1,7 +1,9 @@
 """The policies of Okta's users and groups, at `users/` and `groups/`. A user can also get additional groups.
 
-As in Vault, the case of a group's name is ignored, and that of a user's name is not. Names may have slashes, and are
-listed whole.
+As in Vault, the case of a group's name is ignored, and that of a user's name is not. Names may have slashes. Those are
+escaped in storage, so a listing shows whole names instead of folders.
+
+The record of a user or a group is a `Grant`. The base class `Mappings` has the routes that read, write and delete a group.
 """
 
 from collections.abc import Iterable, Iterator
@@ -98,7 +100,8 @@ def groups_and_policies(
     """Return all groups of a user, and the policies of the user and of these groups.
 
     `users/` may also have entries for other names of the user: Okta's own name (`login`), and both names in lower case.
-    The groups of those entries give no policies here. They are returned, because the entity must stay in them.
+    The groups of those entries give no policies here. But they are returned, because all names of a user share one entity,
+    which must stay in these groups whichever name the user types.
     """
     user = storage.get(USERS.path(username), Grant) or Grant()
     groups = {*user.groups, *okta_groups}
@@ -120,7 +123,10 @@ def _policies_of_groups(storage: Storage, groups: Iterable[str]) -> Iterator[str
 
 
 async def of_other_names(storage: Storage, username: str, login: str) -> tuple[list[str], list[str]]:
-    """Return the groups and policies in `users/` of all names that Okta may accept for a user, in any case."""
+    """Return the groups and policies in `users/` of the other names that Okta may accept for a user, in any case.
+
+    They grant nothing, but can restrict the login. `username` is the typed name, and `login` is Okta's own name for the user.
+    """
     short_login = login.partition("@")[0]
     wanted = {_escaped(each).lower() for each in (username, login, short_login)}
     names = [unquote(each) async for each in names_in(storage, USERS.directory) if each.lower() in wanted]
@@ -128,7 +134,7 @@ async def of_other_names(storage: Storage, username: str, login: str) -> tuple[l
     all_policies: set[str] = set()
     for name in names:
         if name != username:
-            groups, policies = groups_and_policies(storage, name, ())
+            groups, policies = groups_and_policies(storage, name, okta_groups=())
             all_groups.update(groups)
             all_policies.update(policies)
     return sorted(all_groups), sorted(all_policies)

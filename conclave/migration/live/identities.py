@@ -1,4 +1,11 @@
-"""Copies entities and groups with their aliases, and login MFA. They are matched by name, because they get new ids."""
+"""Copies entities, groups, their aliases and login MFA from a running server (the *source*) to Conclave (the *target*).
+
+The objects get new ids, so they are matched by name. `Copier.new_ids` maps the source's ids and accessors to the target's,
+and `Copier.put` translates the ids in an object with it. So an object is copied after those that it refers to.
+
+Each object has an outcome, a `Copied` (`objects.py`). Its `result` stays empty if the object is left out, and `stored` is
+the target's object. Login MFA has *methods*, such as TOTP, and *enforcements*, which say whose logins need which methods.
+"""
 
 from collections.abc import Sequence
 from graphlib import TopologicalSorter
@@ -13,6 +20,7 @@ from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.live.objects import BY_HAND, CONFLICT_REMEDY, Copied, Copier
 
 _MEMBERSHIPS: Final = ("direct_group_ids", "group_ids", "inherited_group_ids", "parent_group_ids")
+# The fields in a read that describe an entity or a group, and do not configure it.
 _DESCRIBED: Final = frozenset(
     {"id", "alias", "aliases", "merged_entity_ids", "mfa_secrets", "modify_index", *_MEMBERSHIPS}
 )
@@ -27,12 +35,13 @@ def _read_group(remote: Remote, path: str) -> Fields | None:
 
 
 def _read_method(remote: Remote, path: str) -> Fields | None:
-    """Return the TOTP method with the name at the end of a path, which the API cannot read."""
+    """Return the TOTP method whose name ends a path. The API reads methods only by their ids, so this searches them all."""
     folder, _, name = path.rpartition("/")
     methods = (remote.fields(f"{folder}/{each}") for each in remote.names(f"{folder}/"))
     return next((method for method in methods if method and method.get("name") == name), None)
 
 
+# The consequences that the report names if an entity or a group, or an enforcement, is left out.
 _NO_IDENTITY: Final = "Logins lack its policies, also their denials; a disabled entity can log in again."
 _NO_MFA: Final = "Roles and users stay behind, so that no login loses its second factor."
 _KINDS: Final = declared_kinds(Identity)
@@ -60,7 +69,7 @@ def copy_groups(copier: Copier, namespaces: Sequence[str]) -> None:
     """Copy the groups of all namespaces, each after its members."""
     groups = _fetch_groups(copier, namespaces)
     members = {group_id: group.get("member_group_ids") or () for group_id, (_, group) in groups.items()}
-    # The order also has the members that could not be read.
+    # The sorter also yields the member groups that could not be read, which `groups` lacks.
     ordered_ids = [each for each in TopologicalSorter(members).static_order() if each in groups]
     for done, group_id in enumerate(ordered_ids):
         namespace, group = groups[group_id]
@@ -101,6 +110,7 @@ def _copied_ids(copier: Copier, source_ids: Sequence[str]) -> list[str]:
 
 
 def _copy_identity(copier: Copier, namespace: str, kind: Kind, fields: Fields) -> Copied:
+    """Copy an entity or a group with its aliases, and note its new id."""
     outcome = Copied(f"{namespace}identity/{kind.path}/{fields['name']}")
     copier.put(kind, fields, outcome)
     stored = outcome.stored or {}
@@ -108,7 +118,7 @@ def _copy_identity(copier: Copier, namespace: str, kind: Kind, fields: Fields) -
     # If the target has a different entity or group of this name, that may be somebody else, who must not get the
     # memberships. A common alias shows that both are the same.
     if outcome.result or any((each["mount_accessor"], each["name"]) in wanted for each in _aliases(stored)):
-        copier.new_ids[fields["id"]] = (stored or fields)["id"]
+        copier.new_ids[fields["id"]] = (stored or fields)["id"]  # In a dry run, the source's id stands in.
     if not outcome.result:  # It is left out.
         return outcome
     for alias in _aliases(fields):
@@ -127,6 +137,10 @@ def _aliases(fields: Fields) -> list[Fields]:
 
 
 def _copy_alias(copier: Copier, mount: str, owner: str, alias: Fields, outcome: Copied) -> None:
+    """Add an alias to the object that `outcome` has stored.
+
+    `mount` is the path of `identity/` in its namespace, and `owner` is "entity" or "group".
+    """
     accessor = copier.new_ids.get(alias["mount_accessor"])
     place = alias.get("mount_path") or alias["mount_accessor"]
     if accessor is None:
@@ -151,7 +165,10 @@ def _copy_alias(copier: Copier, mount: str, owner: str, alias: Fields, outcome: 
 
 
 def _competing_alias(stored: Fields, owner: str, accessor: str) -> Fields | None:
-    """Return the alias in the place of a new one: a group has one alias in all, and an entity one for each auth method."""
+    """Return the stored alias that leaves no room for a new one.
+
+    A group can have only one alias, and an entity one for each auth method.
+    """
     for alias in _aliases(stored):
         if owner == "group" or alias["mount_accessor"] == accessor:
             return alias
@@ -181,10 +198,11 @@ def copy_mfa(copier: Copier, namespace: str) -> bool:
         if method := copier.fetch(_METHOD, outcome):
             _copy_method(copier, f"{folder}totp", method, outcome)
         copier.record(outcome, _METHOD.name)
+    # A refused listing returns no names, and only adds to the report. It may hide an enforcement.
     skipped_count = len(copier.report.skipped)
     folder = f"{namespace}identity/mfa/login-enforcement/"
     names = copier.names(folder, _NO_MFA)
-    is_enforced = len(copier.report.skipped) == skipped_count  # A refused listing may hide one.
+    is_enforced = len(copier.report.skipped) == skipped_count
     for name in names:
         outcome = Copied(folder + name)
         if enforcement := copier.fetch(_ENFORCEMENT, outcome):
@@ -196,7 +214,11 @@ def copy_mfa(copier: Copier, namespace: str) -> bool:
 
 
 def _copy_method(copier: Copier, folder: str, method: Fields, outcome: Copied) -> None:
-    """Copy a TOTP method. Any other becomes one without users, so that its logins fail and do not lose a factor."""
+    """Copy an MFA method, without its users.
+
+    Conclave has only TOTP, so a method of another type becomes a TOTP method, too. Logins that need it then fail, instead of
+    passing without their second factor.
+    """
     name = method.get("name") or f"imported-{method['id']}"
     is_totp = method.get("type") == "totp"
     fields: Fields = {}

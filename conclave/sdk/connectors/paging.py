@@ -12,7 +12,8 @@ from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.errors import Unavailable
 
 PAGES_MAX: Final = 20
-_NEXT: Final = re.compile(r'<([^<>]*)>[^<]*?;\s*rel="?next\b', re.IGNORECASE)
+# Finds the address of the next page in a header such as `Link: <https://host/teams?page=2>; rel="next", <…>; rel="last"`.
+_NEXT: Final = re.compile(r'<(?P<address>[^<>]*)>[^<]*?;\s*rel="?next\b', re.IGNORECASE)
 
 
 async def linked_pages[T](
@@ -37,7 +38,8 @@ async def linked_pages[T](
         link = _NEXT.search(reply.headers.get("link", ""))
         if link is None:
             return items
-        query = {name: value for name, value in parse_qsl(link[1].partition("?")[2]) if name == position}
+        _, _, link_query = link["address"].partition("?")
+        query = {name: value for name, value in parse_qsl(link_query) if name == position}
         if not query:
             raise Unavailable(f"the list of {what} has a link to a next page without `{position}`")
     raise Unavailable(f"the list of {what} has more than {PAGES_MAX} pages")

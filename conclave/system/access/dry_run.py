@@ -1,4 +1,9 @@
-"""What writing a policy would change: its text, its holders' rights, and the requests in the audit log."""
+"""What writing a policy would change: its text, its holders' rights, and the requests in the audit log. Nothing is written.
+
+A *holder* has policies that apply together, as a token does, or a login with its entity and groups (`holders.py`). A `Judge`
+decides one request for a holder, and can do so with the new policy in place of the stored one. The `Reader` reads records for
+the client, and collects the notes about what the answer lacks.
+"""
 
 from difflib import SequenceMatcher, unified_diff
 from functools import partial
@@ -33,7 +38,12 @@ _RESULTS: Final = {"deny": "denied", "approval": "needs approval", "conditional"
 
 
 async def dry_run(node: LocalNode, ctx: RequestContext, name: str, text: str, since: str) -> dict[str, Any]:
-    """Return the answer of `sys/policies/dry-run`, for a client that may read the policy."""
+    """Return the answer of `sys/policies/dry-run`, for a client that may read the policy.
+
+    Args:
+        text: the new document of the policy `name`.
+        since: from when the audit log is searched; empty if it is not searched.
+    """
     try:
         query = query_of(path="", since=since, operation="", denied=False, limit=ROWS_MAX, now_ns=ctx.view.wall_ns)
     except ValueError as error:
@@ -86,19 +96,22 @@ class _Lines(list[str]):
         return found if self._comparisons_left > 0 else "\n"
 
 
-def _changed_rules(*policies: Policy) -> list[Rule]:
+def _changed_rules(old: Policy, new: Policy) -> list[Rule]:
+    """Return the rules that only one of the policies has. A rule that has just moved to another line is the same."""
+
     def key_of(policy: Policy, rule: Rule) -> tuple[bytes, bool]:
         is_granted = policy.grant is not None and rule in policy.grant.rules
         return json.encode(structs.replace(rule, line=0), order="deterministic"), is_granted
 
-    before, after = ({key_of(each, rule): rule for rule in each.all_rules} for each in policies)
+    before = {key_of(old, rule): rule for rule in old.all_rules}
+    after = {key_of(new, rule): rule for rule in new.all_rules}
     return [rule for key, rule in (before | after).items() if (key in before) != (key in after)]
 
 
 async def _denied(
     node: LocalNode, reader: Reader, policy: Policy, changed: list[Rule], query: Query
 ) -> list[dict[str, Any]]:
-    """Return the logged requests that the stored document permits, and the new one does not."""
+    """Return the logged requests that the stored document does not deny, and that the new one stops or may stop."""
     query = structs.replace(query, policy=policy.name, grouping=Grouping.REQUESTS)
     found = await search_cluster(node, reader.ctx, query)
     for sentence in found.incomplete:
@@ -107,15 +120,20 @@ async def _denied(
     paths = {rule.path for rule in changed}
     denied = []
     async for row in cooperatively(found.rows, PIECE):
-        if row.token_namespace_id != here.id:  # Its policy only has the same name.
+        if row.token_namespace_id != here.id:  # The token has another namespace's policy of the same name.
             continue
         request = resolve(reader.ctx, (row.namespace + row.path).removeprefix(here.path), row.operation)
-        if request.correction or (request.declaration and not request.declaration.authenticated):
+        needs_no_token = request.declaration and not request.declaration.authenticated
+        # With a `correction`, `resolve` has rewritten the path for kv version 2, so it is no longer the logged one.
+        if request.correction or needs_no_token:
             continue
         holder = await _holder_of(reader, row)
-        before, after = (Judge(reader, request, replaced).decide(holder) for replaced in ({}, {policy.name: policy}))
+        before = Judge(reader, request).decide(holder)
+        after = Judge(reader, request, replaced={policy.name: policy}).decide(holder)
         old_result = result_of(before)
         result = result_of(after)
+        # The search does not return a request's fields. So if a changed rule takes part in the decision, and the deciding
+        # rules have conditions on fields, the request is reported even if its result stays the same.
         has_new_rule = any(rule.path in paths for rule in (*before.deciding, *after.deciding))
         is_doubtful = has_new_rule and _has_conditions(reader, policy, after)
         may_be_stopped = is_doubtful or result not in ("allow", old_result)
@@ -135,22 +153,23 @@ async def _denied(
 
 def _has_conditions(reader: Reader, policy: Policy, found: Explanation) -> bool:
     """Tell whether a deciding rule restricts fields or wrapping, which the audit search does not return."""
-    for view in found.deciding:
-        source = policy if view.policy == policy.name else reader.policy(view.policy)
+    for deciding in found.deciding:
+        source = policy if deciding.policy == policy.name else reader.policy(deciding.policy)
         if not source:
             continue
         for rule in source.rules:
-            if rule.path == view.path and not structs.replace(rule, control_group=None).is_plain:
+            # An approval (`control_group`) is a condition, too, but does not count here: it has a result of its own.
+            if rule.path == deciding.path and not structs.replace(rule, control_group=None).is_plain:
                 return True
     return False
 
 
 async def _holder_of(reader: Reader, row: Row) -> Holder:
     """Return the client of a request with the policies that it had, and today's grants and values for templates."""
-    assigned = tuple((each, "token") for each in row.policies)
+    assigned = tuple((each, "token") for each in row.policies)  # pairs of a policy's name and its source
     entity = reader.entity(row.entity_id)
     if entity is None:
-        return Holder(reader, "token", row.name, "", assigned)
+        return Holder(reader, kind="token", name=row.name, path="", assigned=assigned)
     today = await entity_holder(reader, entity, display_name(reader.view, entity))
-    grants = tuple(each for each in today.assigned if reader.grants.get(each[0]))
+    grants = tuple((name, source) for name, source in today.assigned if reader.grants.get(name))
     return structs.replace(today, assigned=assigned + grants)

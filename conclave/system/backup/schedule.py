@@ -13,8 +13,9 @@ Rules it enforces:
 * The log and the state may share the disk, so a snapshot is written only while enough space remains for them. An incomplete
   file is removed at once, and again at the start of the node.
 
-Each node with a schedule saves its own copies, because a copy may be lost with its disk. The bases of archives
-(`archiving/`) follow the same rules for timing, failures, retention and disk space.
+Each node with a schedule saves its own copies, because a copy may be lost with its disk. The snapshots in archives, their
+*bases*, follow the same rules for timing, failures, retention and disk space. So `archiving/` uses `Timer`, `failure_of` and
+`require_space`, too.
 """
 
 import asyncio
@@ -47,7 +48,7 @@ LOOK_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = 60.0
 """Pause after a failed snapshot."""
 RESERVED_PART: Final = 0.25
-"""The reserved part of a small disk; on a large one, `DISK_RESERVE_BYTES` are reserved."""
+"""The part of a disk that must stay free for the log and the state, up to `DISK_RESERVE_BYTES`."""
 SPACE_CHECK_BYTES: Final = 1 << 20
 """Number of bytes written between two checks of the free space."""
 NAME_FORMAT: Final = "conclave-%Y%m%dT%H%M%SZ.snap"
@@ -97,7 +98,7 @@ class ScheduledSnapshots:
         self._schedule = schedule
         self._utc_now = utc_now or (lambda: dt.datetime.fromtimestamp(vault.store.wall_ns() / 1e9, dt.UTC))
         self._timer = Timer(schedule.interval_seconds, vault.store.monotonic_seconds)
-        self._has_files = False
+        self._has_files = False  # at the last check, to notice if they disappear
 
     def create_directory(self) -> None:
         """Create the directory, before the node starts.
@@ -164,7 +165,9 @@ class ScheduledSnapshots:
         unfinished = directory / _UNFINISHED
         await in_thread(self._require_space_for_another)
         saved = await self._snapshots.save()
-        opened = contextlib.ExitStack()  # cleans up even if the file is created after a cancellation
+        # If this task is cancelled, the thread may still create the file afterwards. So the thread adds the file to this
+        # stack itself, and closing the stack is queued behind that.
+        opened = contextlib.ExitStack()
         try:
             file = await in_thread(lambda: opened.enter_context(_created(unfinished)))
             unchecked_bytes = 0
@@ -202,7 +205,8 @@ class ScheduledSnapshots:
         require_space(self._schedule.directory, (self._schedule.directory / names[-1]).stat().st_size if names else 0)
 
     def _newest(self, now: dt.datetime) -> dt.datetime | None:
-        latest = now.strftime(NAME_FORMAT)
+        """Return the date of the newest file that is not in the future; None if there is none."""
+        latest = now.strftime(NAME_FORMAT)  # The names sort like their dates.
         names = [name for name in self._names() if name <= latest]
         return dt.datetime.strptime(names[-1], NAME_FORMAT).replace(tzinfo=dt.UTC) if names else None
 
@@ -211,6 +215,7 @@ class ScheduledSnapshots:
         return sorted(file.name for file in self._schedule.directory.glob(_PATTERN) if _is_ours(file.name))
 
     def _publish(self, unfinished: Path, final: Path) -> int:
+        """Give a verified file its final name, and remove the expired files; return its size in bytes."""
         unfinished.rename(final)
         sync_directory(final.parent)
         names = self._names()
@@ -236,7 +241,8 @@ class Timer:
 
     def is_due(self, age_seconds: float | None) -> bool:
         """Decide by the age of the newest snapshot; None if there is none."""
-        # A clock that passes the dates of existing files would otherwise never find the newest one old enough.
+        # The time since the last save counts, too, because a file's date may come from a wrong clock. Assume an interval of
+        # an hour, a save at 00:00, and an old file that is dated 00:59. At 01:00, that file seems to be one minute old.
         waited_seconds = self._monotonic_seconds() - self._saved_seconds
         return age_seconds is None or max(age_seconds, waited_seconds) >= self._interval_seconds
 
@@ -257,7 +263,7 @@ async def failure_of(work: Awaitable[object], message: str, known: str = "") -> 
 
 
 def expired[T](snapshots: Sequence[T], retain_count: int) -> Sequence[T]:
-    """Return the snapshots to delete, of those from the oldest up to the newest verified one."""
+    """Return the snapshots to delete. `snapshots` is sorted oldest first, and ends with the newest verified one."""
     return snapshots[:-retain_count]
 
 

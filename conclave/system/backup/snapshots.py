@@ -4,6 +4,11 @@
     restore   spool ▸ check everything (`opening.py`) ▸ copy ▸ freeze ▸ compare (`setbacks/`) ▸ stage ▸ swap; on the leader
     found     spool ▸ check everything ▸ found a cluster with it (`founding.py`); on a node that is not initialised
 
+The *spool* is a temporary file with the upload. A `Replay` reads its records, and a `StateCopy` holds them as a state that
+can be changed before it goes live. The *freeze* rejects all other writes. The comparison finds the *setbacks*: the changes
+that the restore undoes. The records are *staged* through the log, and the *swap* replaces the state by them (`staging.py`).
+A *salvage* saves the intact records of a damaged state. `store.gate.fault` is set while the state is known to be unusable.
+
 A restore takes one of three ways, by the keys of the file:
 
     this cluster's keys              `_bring_in`: the nodes stay unsealed
@@ -115,10 +120,11 @@ lazy from conclave.system.backup.staging import (
 log = logging.getLogger(__name__)
 
 DOWNLOADS_MAX: Final = 4
-"""Simultaneous downloads: each prevents the reuse of its pages."""
+"""Simultaneous downloads. Each holds a read transaction, which keeps LMDB from reusing the pages that it sees."""
 FIRST_MEMBER_BYTES: Final = 512
-"""The position in a file before which only its compression has been checked."""
+"""If a check fails before this position in a file, only the compression was checked, so the file may have another format."""
 
+# A cluster is *paused* if all its nodes are suspended for a while. Its time then misses that period (`core/state/clock.py`).
 OTHER_PAUSE: Final = (
     "the snapshot's cluster was paused, and this one was not, so its tokens and leases would end early here; "
     "restore it into a node that is not initialized, or use -force if its clocks were only wrong"
@@ -170,7 +176,11 @@ class Snapshots:
         self._vault.peers.announce_snapshots(self._status)
 
     async def download(self, *, is_salvage: bool = False) -> SavedFile:
-        """Like `save`, for a client; the file is reported once it has been read to its end."""
+        """Like `save`, for a client.
+
+        The state is checked first, so that damage is reported before the response begins. Once the file has been read to its
+        end, this node's `SnapshotStatus` shows the download.
+        """
         began_seconds = self._vault.store.wall_ns() // NANOSECONDS
         file = await self.save(is_salvage=is_salvage)
         try:
@@ -178,7 +188,7 @@ class Snapshots:
         except BaseException:
             file.close()
             raise
-        if not is_salvage:  # which is no backup
+        if not is_salvage:  # A salvage does not count as a backup.
             file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
@@ -195,10 +205,11 @@ class Snapshots:
         if len(self._open_files) >= DOWNLOADS_MAX:
             raise Unavailable("too many snapshots are being saved; try again")
         vault = self._vault
-        vault.serving_keys()
+        vault.serving_keys()  # This raises if the node is sealed or removed.
         if vault.store.gate.fault and not is_salvage:
             raise Unavailable(CORRUPT_HERE)
         index = await vault.replica.read_barrier()
+        # The reader sees only flushed records. A salvage adds the others itself, so it needs only the last swap flushed.
         flush_index = vault.store.overlay.swapped_at if is_salvage else index
         try:
             await vault.store.flush_up_to(flush_index)
@@ -252,7 +263,8 @@ class Snapshots:
                 another audit block, so there it also accepts failing audit devices.
             is_dry: check and compare, and change nothing.
             token: that of the client; a dry run says if it would stop working.
-            permit: gets the time of the verified state, or 0 if it has other keys, and may reject it.
+            permit: called before anything changes, except in a dry run, and raises to reject the restore. It gets the time of
+                the verified state, or 0 if that has other keys.
 
         Raises:
             InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or other members
@@ -267,6 +279,7 @@ class Snapshots:
             with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
                 keys = vault.serving_keys()
                 keyring = await verify(vault, replay, keys, takes_other_keys=is_forced)
+                # Without a keyring, the file has other keys.
                 if permit and not is_dry:
                     await permit(0 if keyring is None else replay.result().time_ns)
                 if keyring is None and len(vault.membership.peers()) <= 1:
@@ -276,6 +289,7 @@ class Snapshots:
                     setbacks = await self._replace_keys_of_all(replay, keys, is_dry=is_dry)
                 else:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
+                        # The copy has all records, so the upload's space can be freed.
                         await vault.store.in_thread(spool.close)
                         await self._check_copy(copy, is_forced=is_forced, is_dry=is_dry)
                         setbacks = await (self._compare(copy, token) if is_dry else self._bring_in(copy, keys))
@@ -342,6 +356,7 @@ class Snapshots:
             return replay.result().count
 
     def _records(self, replay: Replay) -> AsyncIterator[Pairs]:
+        """Yield the records to restore from a file whose keys this node lacks, without decrypting them."""
         return (_restorable(pairs) async for pairs in unpaced(self._vault.store, records_with_tag(replay)))
 
     async def _check_copy(self, copy: StateCopy, *, is_forced: bool, is_dry: bool) -> None:
@@ -359,21 +374,23 @@ class Snapshots:
         vault = self._vault
         store = self._vault.store
         with replacing_state(vault) as staging:
-            await staging.settle()
+            await staging.settle()  # The writes from before the freeze are applied after this.
             self._require_keys(keys)
             keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
             copy.adopt(keyring)
+            # These records of the live state replace the snapshot's. A value of None leaves that key out of the new state.
             kept_records = own_records(vault, store.writing(), keyring)
-            ca_key = cluster_key(copy.barrier, LISTENER_CA)
+            ca_key = cluster_key(copy.barrier, LISTENER_CA)  # the storage key of the CA of the listeners' certificates
+            # The cluster may know that it lacks writes which an archive has, and the snapshot may end with those writes.
             brings_lost_writes = vault.role_gate.loss.ends_at(copy.time_ns)
             if brings_lost_writes:  # Then the snapshot's CA is newer than this cluster's.
                 kept_records.pop(ca_key, None)
             else:  # The snapshot's CA may have been replaced, or be another cluster's. None keeps it out.
                 kept_records.setdefault(ca_key, None)
-            await keep_seals(vault, copy.view())
+            await keep_seals(vault, copy.view())  # those of namespaces
             setbacks = await self._compare(copy)
             note_restore(copy.view())
-            keep_checkpoints(vault.view(keys, store.reading()), copy.view())
+            keep_checkpoints(vault.view(keys, store.reading()), copy.view())  # those of the audit logs
             staging.time_ns = lambda: copy.time_ns
             await staging.run(portions_of(_chunks_of(copy), kept_records))
         return setbacks
@@ -412,6 +429,7 @@ class Snapshots:
             with replacing_state(vault, changes_keys=True) as staging:
                 await staging.settle()
                 self._require_keys(keys)
+                # The members keep their certificates, so the new state gets the key of the authority that has issued them.
                 live = vault.view(keys, store.reading())
                 authority_key = read_secret(live, keys, AUTHORITY_KEY)
                 is_exposed = was_exposed(live, AUTHORITY_KEY)
@@ -421,6 +439,7 @@ class Snapshots:
                 note_restore(copy.view())
                 if not read_listener_ca(copy.view(), new_keys) and (ca := known_listener_ca(vault)):
                     store_listener_ca(copy.view(), new_keys, ca)
+                # This limits how long the earlier key terms validate batch tokens.
                 close_earlier_terms(copy.view(), keyring)
                 setbacks = await self._compare(None)
                 staging.before_swap = partial(self._require_no_new_member, members)
@@ -434,7 +453,8 @@ class Snapshots:
         """Tell whether the cluster's time may go back to that of a file with other keys.
 
         It may if the file comes from an unrelated cluster, because then no token, key or archive refers to this cluster's
-        time. Such a cluster has another name key, so its file lacks the storage key that `CLUSTER_INFO` has here.
+        time. Such a cluster hashes the names of records with another key, so its file lacks the storage key that
+        `CLUSTER_INFO` has here.
         """
         own_key = cluster_key(keys.barrier, CLUSTER_INFO)
         is_related = False
@@ -450,13 +470,14 @@ class Snapshots:
             raise Unavailable(JOINING)
 
     async def _compare(self, copy: StateCopy | None, token: str = "") -> Setbacks:
+        """Return what replacing the live state by `copy` undoes. None stands for a file with other keys."""
         return await find_setbacks(self._vault, copy, token=token)
 
     async def _require_audit(self, copy: StateCopy, *, is_dry: bool) -> None:
         await require_working_device(self._vault.audit_broker, copy.view(), is_dry=is_dry)
 
     def _require_keys(self, keys: Keys) -> None:
-        if self._vault.serving_keys() is not keys:  # the results of the check may be outdated
+        if self._vault.serving_keys() is not keys:  # The file was checked with `keys`, so that result may be outdated.
             raise Unavailable(RESTORING)
 
 
@@ -469,7 +490,7 @@ async def _chunks_of(copy: StateCopy) -> AsyncIterator[Pairs]:
 
 def _restorable(pairs: Pairs) -> Pairs:
     """Drop a snapshot's events, and its role in replication: a copy must not act as the original."""
-    return [pair for pair in without_events(pairs) if not pair[0].startswith(REPLICATION_DIRECTORY)]
+    return [(key, value) for key, value in without_events(pairs) if not key.startswith(REPLICATION_DIRECTORY)]
 
 
 def _temporary_directory() -> Path:
@@ -489,11 +510,12 @@ def _barrier_of(reader: StateReader, keys: Keys, unflushed: dict[bytes, bytes | 
 
 
 class SavedFile:
-    """A snapshot file during its download (`Download`).
+    """A snapshot file that is produced while it is read. It can serve as the `Download` of a response.
 
     Attributes:
         comparison: of the state with a member's; None for a salvage, and without other members.
         is_matched: whether that comparison has found the whole state to be equal.
+        on_complete: called after the last piece has been read.
     """
 
     def __init__(
@@ -523,6 +545,7 @@ class SavedFile:
                 self._first_piece = await anext(pieces)
 
     async def _await_comparison(self) -> None:
+        """Wait for the comparison, for a limited time; raise `Unavailable` if it has found a difference or was cancelled."""
         task = self.comparison
         if task is None:
             return

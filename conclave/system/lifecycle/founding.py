@@ -1,5 +1,9 @@
 """Founds a cluster of one node: creates the keys, and writes the first records.
 
+The keys form a chain. The *keyring* encrypts the records, the *root key* encrypts the keyring, and the *unseal key* opens the
+root key. Operators get the unseal key as *key shares*. With an *automatic seal*, a key service protects the unseal key
+instead, and the operators' shares are those of a *recovery key*.
+
 Rules it enforces:
 
 * A node founds a cluster only if it has none, is not joining one, and was not invited to one.
@@ -165,31 +169,33 @@ class Founding:
 
     @property
     def is_half_founded(self) -> bool:
-        """Whether this node leads a cluster whose first records were never committed."""
+        """Whether this node leads a cluster whose first records, such as the seal's configuration, were never committed."""
         is_leader = self._node.replica.node_state is NodeState.LEADER
         return is_leader and not self.is_running and self._unsealer.seal_config() is None
 
     async def _create(
         self, numbers: SealConfig, pgp_keys: Sequence[str], root_token_pgp_key: str, *, is_complete: bool
     ) -> Initialized:
+        """Create the shares and the root token, and found the cluster. `numbers` has the share count and the threshold."""
+        # `created.key` is the unseal key, or the recovery key if the seal is automatic.
         created = new_shares(numbers, os.urandom)
-        field = "recovery_pgp_keys" if numbers.is_automatic else "pgp_keys"
+        field = "recovery_pgp_keys" if numbers.is_automatic else "pgp_keys"  # the request's field, for error messages
         created = structs.replace(created, encrypted=await encrypt_shares(field, pgp_keys, created.shares))
-        shown = token = new_token_text(os.urandom)
+        token = new_token_text(os.urandom)
+        shown_token = token
         if root_token_pgp_key:
-            shown = NewToken.for_pgp(
-                token, await encrypt_token("root_token_pgp_key", root_token_pgp_key, token)
-            ).encoded
-        if self._seals.current is None:
+            encrypted_token = await encrypt_token("root_token_pgp_key", root_token_pgp_key, token)
+            shown_token = NewToken.for_pgp(token, encrypted_token).encoded
+        if self._seals.current is None:  # There is no automatic seal.
             await self._found(numbers, created.key, token, is_complete=is_complete)
         else:
             config, unseal_key = await new_seal(self._seals.current, Recovery.of(created.key, numbers))
             await self._found(config, unseal_key, token, is_complete=is_complete)
-            await self._opening.open_when_there(unseal_key)
-        return Initialized(created.shown, shown)
+            await self._opening.open_when_there(unseal_key)  # This unseals the node.
+        return Initialized(shares=created.shown, root_token=shown_token)
 
     async def _found(self, config: SealConfig, unseal_key: bytes, root_token: str, *, is_complete: bool) -> None:
-        """Write the first records."""
+        """Start consensus with this node as the only member, and write the first records in one entry."""
         store = self._node.store
         cluster_id = str(uuid.uuid4())
         try:
@@ -207,9 +213,9 @@ class Founding:
         put_seal(view, config, unseal_key, root_key)
         MountTable(view.area(AREA_MOUNTS)).create_defaults(view.random, view.now_ns)
         PolicyStore.of(view).create_defaults(view.now_ns)
-        former.note_none_left(view)
+        former.note_none_left(view)  # A new cluster has no grants in the form of older releases.
         create_root_token(view, root_token)
-        start_bounds(view)
+        start_bounds(view)  # It has issued no batch tokens yet.
         if await result_of(lambda done: store.commit(transaction, done)) is not ProposalResult.COMMITTED:
             if fault := self._node.membership.store_fault:  # The store has no cluster until the founding is finished.
                 raise Unavailable(f"nothing was initialized; try again: {fault}")

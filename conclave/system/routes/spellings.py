@@ -1,16 +1,30 @@
-"""The other spellings and the other routes of requests to `sys/`. Policies judge them all alike."""
+"""The other spellings and the other routes of requests to `sys/`. Policies judge them all alike.
+
+A client must not avoid a `deny` by writing the same request in another way. Two tables prevent that:
+
+* `SPELLINGS` says how the name in a path is normalised before policies see it: `policy/Admin/` becomes `policy/admin`.
+  The class `Spelling` describes the options.
+* `SAME_ROUTES` has groups of routes that serve the same request. A rule that restricts one route of a group also holds at the
+  others. A request belongs to the first group that has its route (`Engine.same_routes`).
+"""
 
 from typing import Final
 
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Spelling
 
-_LEASES: Final = ("leases/", "")
-"""Each route for leases has an older one without this folder."""
+_LEASE_FOLDERS: Final = ("leases/", "")
+"""Each route for leases exists twice: below `leases/`, and in an older form without that folder."""
 _WITH_PATHS: Final = (
     *("audit", "audit-hash", "auth", "internal/ui/mounts", "mounts"),
     *("namespaces", "namespaces/api-lock/lock", "namespaces/api-lock/unlock"),
 )
+
+
+def _path_of_lease(lease_id: str) -> str:
+    """Return the path of the request that has created a lease: "database/creds/app" for "database/creds/app/ID"."""
+    return lease_id.rpartition("/")[0]
+
 
 SPELLINGS: Final = (
     *(Spelling(f"{route}/{{path...}}", trims_slashes=True) for route in _WITH_PATHS),
@@ -18,17 +32,17 @@ SPELLINGS: Final = (
         Spelling(f"{route}/{{name...}}", str.lower, trims_slashes=True)
         for route in ("policies/acl", "policies/detailed/acl", "policy")
     ),
-    # The leases of earlier releases have the path as their client typed it.
+    # A lease id starts with the path of a request, which is normalised for policies, too. The handler still gets the typed
+    # id, because the leases of earlier releases have the path as their client typed it.
     *(
-        Spelling(
-            f"{folder}{verb}/{{id...}}", clean_value, keeps_typed=True, path_in=lambda name: name.rpartition("/")[0]
-        )
-        for folder in _LEASES
+        Spelling(f"{folder}{verb}/{{id...}}", clean_value, keeps_typed=True, path_in=_path_of_lease)
+        for folder in _LEASE_FOLDERS
         for verb in ("renew", "revoke")
     ),
+    # A prefix of lease ids is such a path as a whole.
     *(
         Spelling(f"{folder}revoke-{how}/{{prefix...}}", trims_slashes=True, keeps_typed=True, path_in=str)
-        for folder in _LEASES
+        for folder in _LEASE_FOLDERS
         for how in ("prefix", "force")
     ),
     Spelling("external-keys/configs/{config}/keys/{key}/grants/{mount...}", trims_slashes=True),
@@ -41,21 +55,24 @@ SAME_ROUTES: Final = (
     ("auth/{path...}", "mounts/auth/{path...}"),
     ("policies/acl/{name...}", "policy/{name...}"),
     ("policies/acl", "policy"),
-    *(
-        tuple(f"{folder}{verb}{lease}" for folder in _LEASES for lease in ("", "/{url_lease_id...}"))
-        for verb in ("renew", "revoke")
-    ),
-    *(tuple(f"{folder}revoke-{how}/{{prefix...}}" for folder in _LEASES) for how in ("prefix", "force")),
-    *((f"namespaces/api-lock/{verb}", f"namespaces/api-lock/{verb}/{{path...}}") for verb in ("lock", "unlock")),
+    ("leases/renew", "leases/renew/{url_lease_id...}", "renew", "renew/{url_lease_id...}"),
+    ("leases/revoke", "leases/revoke/{url_lease_id...}", "revoke", "revoke/{url_lease_id...}"),
+    ("leases/revoke-prefix/{prefix...}", "revoke-prefix/{prefix...}"),
+    ("leases/revoke-force/{prefix...}", "revoke-force/{prefix...}"),
+    ("namespaces/api-lock/lock", "namespaces/api-lock/lock/{path...}"),
+    ("namespaces/api-lock/unlock", "namespaces/api-lock/unlock/{path...}"),
     ("rotate", "rotate/keyring"),
     ("rotate/config", "rotate/keyring/config"),
-    *(("storage/raft/snapshot",), ("storage/raft/snapshot-force", "storage/raft/snapshot")),  # in one direction
+    # A restriction of `snapshot` also holds for `snapshot-force`. The reverse is not so: `snapshot` has its own group first.
+    ("storage/raft/snapshot",),
+    ("storage/raft/snapshot-force", "storage/raft/snapshot"),
     ("tools/hash", "tools/hash/{urlalgorithm}"),
-    *(
-        (f"rotate/{key}/{step}", f"{older}/{step}")
-        for key, older in (("root", "rekey"), ("recovery", "rekey-recovery-key"))
-        for step in ("init", "update", "verify")
-    ),
+    ("rotate/root/init", "rekey/init"),
+    ("rotate/root/update", "rekey/update"),
+    ("rotate/root/verify", "rekey/verify"),
+    ("rotate/recovery/init", "rekey-recovery-key/init"),
+    ("rotate/recovery/update", "rekey-recovery-key/update"),
+    ("rotate/recovery/verify", "rekey-recovery-key/verify"),
     ("rotate/root/backup", "rekey/backup"),
     ("rotate/recovery/backup", "rekey/recovery-key-backup"),
     ("generate-root-token/attempt", "generate-root/attempt", "generate-root"),

@@ -1,6 +1,10 @@
 """Starts a program on Linux or macOS, in place of this process or as its child.
 
-A child stays in this process group, so that the terminal, pipelines and job control work as they do without `run`.
+`conclave run` starts the user's *program* with secrets in its environment, and `kv edit` starts an editor. `windows.py` has
+the same public names as this module.
+
+A child stays in this process group, so that the terminal, pipelines and job control work as they do without `run`. So a
+signal for the group, such as Ctrl+C, reaches both processes. The *witness* tells which signals did so (`witness.py`).
 """
 
 import errno
@@ -25,14 +29,16 @@ from conclave.cli.run.platforms.witness import Witness
 from conclave.cli.run.program import STOP_SECONDS_MAX, NotStarted, signals_named
 
 KEPT_SIGNALS: Final = signals_named("KILL", "STOP", "CHLD", "PIPE", "XFSZ", "SEGV", "BUS", "FPE", "ILL", "TRAP", "SYS")
-"""These cannot be handled, or report on this process's own children, writes and faults."""
+"""These are not passed on: they cannot be handled, or report on this process's own children, writes and faults."""
 FORWARDED_SIGNALS: Final = frozenset(map(int, signal.valid_signals())) - KEPT_SIGNALS
 IGNORES_CASE: Final[bool] = False
 """Whether `path` and `PATH` are the same variable."""
 LOADER_VARIABLES: Final = ""
-"""The names that decide which code runs only on this system."""
+"""This system's additions to the variables that decide which code is loaded, with spaces between them (`variables.py`)."""
 EDITOR: Final = "vi"
+"""The default editor of `kv edit`."""
 MEMORY_DIRECTORIES: Final = ("/dev/shm",)  # noqa: S108  (for mkdtemp)
+"""Directories in memory, for the file that `kv edit` gives to the editor."""
 
 
 def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> None:
@@ -41,7 +47,8 @@ def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> None:
     Raises:
         NotStarted: it cannot start.
     """
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these, and the program would inherit that.
+    # Python ignores these signals, and the program would inherit that. A handler, in contrast, becomes the default at `exec`.
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, lambda *_: None)
     _started(lambda words: os.execvpe(words[0], words, environment), command)  # noqa: S606  (the user's own command)
 
@@ -50,7 +57,7 @@ def exit_code(code: int) -> int:
     """Return our exit code for a result of `Program.poll`, or die as the program has."""
     if code == -signal.SIGINT:  # A shell ends its loop or script only if the command has died of this signal.
         _obey(signal.SIGINT)
-    return code if code >= 0 else 128 - code
+    return code if code >= 0 else 128 - code  # as in a shell: 128 plus the signal's number
 
 
 class Program:
@@ -66,7 +73,8 @@ class Program:
     def __init__(self, command: Sequence[str], environment: Mapping[bytes, bytes], outputs: Mapping[int, int]) -> None:
         # A program that is killed can leave the terminal in raw mode, so `stop` restores these modes.
         self._modes = _at_terminal(termios.tcgetattr) if _is_in_foreground() else None
-        # These processes are not the program's, so `stop` spares them. The set is empty if processes cannot be listed.
+        # The processes that exist already are not the program's, so `stop` spares them. The set is empty if processes cannot
+        # be listed.
         self._strangers = set(parents())
         # Without a list of processes, `stop` can reach the descendants only if the program has its own process group.
         # Such a group would be in the background of a terminal, so it is only used if there is no terminal.
@@ -88,9 +96,11 @@ class Program:
 
         It reaps all other children too: process 1 inherits every orphan.
         """
-        with suppress(ChildProcessError):
-            while (child := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
-                pid, status = child
+        with suppress(ChildProcessError):  # No child is left.
+            while True:
+                pid, status = os.waitpid(-1, os.WNOHANG | os.WUNTRACED)
+                if pid == 0:  # No further child has exited or stopped.
+                    break
                 if pid == self._process.pid and os.WIFSTOPPED(status):
                     _suspend(os.WSTOPSIG(status))
                 elif pid == self._process.pid:
@@ -101,13 +111,16 @@ class Program:
     def forward(self, number: int, *, is_repeated: bool) -> None:
         """Pass on a signal that this process has received, unless the program has received it too and needs no repeat."""
         with suppress(ProcessLookupError, PermissionError):
-            if not self._witness.has_seen(number) or is_repeated or os.getpgid(self._process.pid) != os.getpgrp():
+            was_for_group = self._witness.has_seen(number)  # Always ask, because the witness then forgets the signal.
+            # A program that is in another process group has missed a signal for ours.
+            if not was_for_group or is_repeated or os.getpgid(self._process.pid) != os.getpgrp():
                 os.kill(self._process.pid, number)
 
     def stop(self) -> None:
         """End the program and its descendants, and restore the terminal's modes.
 
-        A script does not pass SIGTERM on, and its server would keep the port.
+        The descendants get the signals directly. A script does not pass SIGTERM on, so a server that it has started would
+        keep running, and keep its port.
         """
         family = self._family([])
         deadline = time.monotonic() + STOP_SECONDS_MAX
@@ -124,7 +137,12 @@ class Program:
             _at_terminal(lambda terminal: termios.tcsetattr(terminal, termios.TCSANOW, modes))
 
     def _family(self, known: list[int]) -> list[int]:
-        """Return the program's living processes, with the orphans that we have inherited; a group is negative."""
+        """Return the pids of the program's living processes, with the orphans that this process has inherited.
+
+        `known` is the previous result: a process whose parent has ended cannot be found as a descendant any more.
+        If the program has its own process group, the negative id of that group stands for all, as in `os.kill`.
+        If nothing is found, as without a list of processes, a running program is still returned.
+        """
         program = [self._process.pid] if self.poll() is None else []
         if self._has_group:
             return _send([-self._process.pid], 0) or program  # Signal 0 only tests whether the group exists.
@@ -145,6 +163,7 @@ def shell_line(words: Sequence[str]) -> str:
 
 
 def _started(start: Callable[[list[str]], Any], command: Sequence[str]) -> Any:
+    """Call `start` with the words of a command, and return its result; raises `NotStarted`."""
     try:
         return start(list(command))
     except OSError as error:
@@ -154,7 +173,7 @@ def _started(start: Callable[[list[str]], Any], command: Sequence[str]) -> Any:
 
 
 def _send(pids: Iterable[int], number: int) -> list[int]:
-    """Return the processes that the signal has reached."""
+    """Send a signal to processes, and return those that it has reached."""
     reached = []
     for pid in pids:
         with suppress(ProcessLookupError, PermissionError):
@@ -174,7 +193,10 @@ def _obey(number: int) -> None:
 
 
 def _suspend(number: int) -> None:
-    """Stop as the program has, if a shell may be waiting for that: it only watches this process."""
+    """Suspend this process, because the signal `number` has suspended the program.
+
+    A shell watches only this process, and would otherwise keep waiting. Without a terminal, nothing happens.
+    """
     if number != signal.SIGSTOP and _at_terminal(os.tcgetpgrp) is not None:
         _obey(number)
     elif _is_in_foreground():  # Some programs handle Ctrl+Z, and then send themselves SIGSTOP.
@@ -193,6 +215,8 @@ def _at_terminal(function: Callable[[int], Any]) -> Any:
 
 
 # --- masked outputs ---
+# With -mask, the program writes to a *channel*, which is a pipe or a pseudo-terminal. This process reads the channel, hides
+# the secrets, and writes the result to the channel's *target*: its own stdout or stderr.
 
 
 def open_channel(target: int) -> tuple[int, int]:

@@ -30,7 +30,7 @@ OTHER: Final = "other"
 
 
 class Kind(StrEnum):
-    """The setbacks that the core finds itself."""
+    """The setbacks that the core finds itself. Engines and auth methods declare theirs with a `Loss`."""
 
     OWN_TOKEN = "own_token"  # noqa: S105  (a kind)
     SECRETS = "secrets"
@@ -63,7 +63,8 @@ class Kind(StrEnum):
     NOT_COMPARED = "not_compared"
 
 
-# The audit log hashes the names after " accessors: ".
+# A warning is one of these sentences, a colon, and the names. The audit log hashes the names that follow " accessors: ", so a
+# sentence before a list of accessors must end with that word.
 CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.OWN_TOKEN: "Your token stops working, so you need a token or a login of the snapshot's time; its name",
     Kind.SECRETS: "Changes of these secrets are lost",
@@ -110,9 +111,11 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     ),
 }
 _SECRETS: Final = (Kind.SECRETS, Kind.UNDATED_SECRETS, Kind.RETURNING_SECRETS)
+# These kinds need no caveat that the snapshot may be the newer state.
 _EITHER_WAY: Final = {*_SECRETS, Kind.KEPT_CREDENTIALS, Kind.RETURNING_CREDENTIALS, Kind.RETURNING_LEASES}
+# The first line puts that caveat before each sentence of `CERTAIN`. The later lines override it for some kinds.
 DIVERGED: Final[Mapping[Kind | Loss, str]] = {
-    **{kind: f"Unless the snapshot is newer there: {it[0].lower()}{it[1:]}" for kind, it in CERTAIN.items()},
+    **{kind: f"Unless the snapshot is newer there: {text[0].lower()}{text[1:]}" for kind, text in CERTAIN.items()},
     **{kind: CERTAIN[kind] for kind in (*_EITHER_WAY, Kind.OWN_TOKEN, Kind.NOT_COMPARED)},
     Kind.SECRETS: "The snapshot has deleted these secrets, or lacks their last changes, which are then lost",
     Kind.REVOKED_TOKENS: "Newer, renewed or revoked tokens become valid; repeat only known revocations of these accessors",
@@ -162,12 +165,15 @@ class Setbacks:
         self.superseded: set[str] = set()
         self._sentences = sentences
         self._advice = advice
-        self._names: defaultdict[str, list[str]] = defaultdict(list)
-        self._characters: Counter[str] = Counter()
-        self._records: Counter[str] = Counter()
+        self._names: defaultdict[str, list[str]] = defaultdict(list)  # by kind; only those within the limits
+        self._characters: Counter[str] = Counter()  # the total length of the names, by kind
+        self._records: Counter[str] = Counter()  # the number of differing records, by path
 
     def add(self, kind: Kind | Loss, name: str) -> None:
-        """Count one; a path starts at the root namespace. Clients choose names, so control characters are escaped."""
+        """Count one setback, and keep its name if the limits allow that.
+
+        If the name is a path, it must start at the root namespace. Clients choose names, so control characters are escaped.
+        """
         if kind not in self._sentences:
             return
         name = printable(name)[:NAME_CHARACTERS_MAX]
@@ -208,15 +214,18 @@ class Setbacks:
         if has_counts and (differences := self._differences(WARNED_NAMES_MAX)):
             start = CATCHING_UP if self._sentences is CONTINUED else DIFFERING
             sentences.append(f"{start}: {', '.join(f'{path} ({count})' for path, count in differences)}")
-        if self.may_be_newer and self.counts.keys() - _EITHER_WAY:
+        doubtful_kinds = self.counts.keys() - _EITHER_WAY
+        if self.may_be_newer and doubtful_kinds:
             sentences.append(MAY_BE_NEWER)
-        return sentences and [*sentences, *self._advice]
+        if sentences:
+            sentences.extend(self._advice)
+        return sentences
 
     def _found(self) -> list[tuple[Kind | Loss, list[str]]]:
         return [(kind, self.names(kind)) for kind in self._sentences if self.counts[kind]]
 
     def _differences(self, paths_max: int) -> list[tuple[str, int]]:
-        """Return the paths with the most records. The numbers add up to `record_count`."""
+        """Return the paths with the most records, each with their number. `OTHER` has the rest of `record_count`."""
         listed = sorted(self._records.most_common(paths_max))
         rest = (self.record_count or 0) - sum(count for _, count in listed)
         return [*listed, (OTHER, rest)] if rest else listed

@@ -1,7 +1,9 @@
 """sys/key-status, rotate, rotate/keyring: the encryption keys of the barrier.
 
-`core/seal/rotation.py` rotates them. JSON recorded from a real server; source: Vault's API pages "sys/key-status",
-"sys/rotate" and "sys/rotate/config".
+The *barrier* encrypts all records with the keys of the *keyring*. Each key has a number, its *term*, and the newest key is
+the *active* one. A rotation adds a key (`core/seal/rotation.py`).
+
+JSON recorded from a real server; source: Vault's API pages "sys/key-status", "sys/rotate" and "sys/rotate/config".
 """
 
 from dataclasses import dataclass
@@ -51,6 +53,7 @@ class KeyringOperations:
 
     node: CoreNode
 
+    # This changes nothing. `writes` only makes it run on the leader.
     @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
     async def key_status(self, ctx: RequestContext) -> Response:
@@ -69,8 +72,9 @@ class KeyringOperations:
         }
         data["namespace_install_times"], has_all = await namespace_install_times(view)
         warnings = [] if has_all else [f"only {NAMESPACES_MAX} namespaces were searched for keys of their own"]
-        return Response(data, warnings=warnings, is_doubled=True)
+        return Response(data, warnings=warnings, is_doubled=True)  # The fields are repeated at the top level.
 
+    # The empty `destroys` says that nothing is lost, so people need not confirm a rotation.
     @operation("rotate", update=NewKey, sudo=True)
     @operation("rotate/keyring", update=NewKey, sudo=True)
     @hints(title="Rotate the encryption key", destroys="")

@@ -1,4 +1,12 @@
-"""sys/external-keys: configurations, their keys, and the grants of keys to mounts. A key is linked, never created."""
+"""sys/external-keys: configurations, their keys, and the grants of keys to mounts. A key is linked, never created.
+
+An *external key* stays in its *holder*, which is an HSM or the transit engine of another server. A *configuration* says how
+to reach one holder. Each of its *keys* is a link: settings that select one key there. A *grant* lets a mount use a key, which
+the mount names as "CONFIG:KEY". `system/lifecycle/external_keys/` has the records and the clients of holders.
+
+A handler that waits, for a holder or for a search of the mounts, stores its result in a last step. Other requests may have
+run meanwhile, so that step reads the records again.
+"""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -38,8 +46,11 @@ _CONFIG: Final = "external-keys/configs/{config}"
 _KEY: Final = _CONFIG + "/keys/{key}"
 _GRANT: Final = _KEY + "/grants/{mount...}"
 _KEY_SELECTORS: Final = ("name", "version", "label", "id", "rsa_oaep_hash", "namespace", "mount_path")
-"""The fields whose change nearly always selects another key. The following ones also change when a holder moves."""
+"""The fields whose change nearly always selects another key."""
 _HOLDER_SELECTORS: Final = ("address", "lib", "slot", "serial", "token_label")
+"""The fields whose change may select another key. They also change when a holder moves, so a change only causes a warning."""
+_MOUNTS_AT_ONCE: Final = 16
+"""Mounts examined before yielding to other requests."""
 
 
 @common("plugin", "lib", "token_label", "pin", "address", "token", "mount_path")
@@ -81,7 +92,7 @@ class ExternalKeyOperations:
         stored = _table(ctx).find_config(config)
         warnings: list[str] = []
         if stored:
-            warnings = await _check_change(ctx, config, "", stored.settings, settings, verify=body.verify)
+            warnings = await _check_change(ctx, config, key="", old=stored.settings, new=settings, verify=body.verify)
         if body.verify:
             with _verifying():
                 await self.service.verify(ctx.view.namespace, settings)
@@ -89,14 +100,17 @@ class ExternalKeyOperations:
         def store(step: Context) -> Response:
             new = _new_settings(step, config, body)
             old = _table(step).find_config(config)
-            keeps_stored_pin = new.pin and not body.pin  # Then a rejection of that PIN stays on record, too.
+            # The record also notes whether the HSM has rejected its PIN. That note must stay as long as the PIN does.
+            keeps_stored_pin = new.pin and not body.pin
             record = msgspec.structs.replace(old, settings=new) if old and keeps_stored_pin else Config(new)
             _table(step).put_config(config, record)
             return Response(warnings=warnings)
 
         response = await ctx.conclude(store)
+        # A PIN that is sent again gets one more attempt, even if it was rejected before.
         if body.pin and not body.verify:
             self.service.libraries.allow_again(settings)
+        # Close the client with the old settings, and start the renewal of credentials with the new ones.
         self.service.close(ctx.mount.uuid, config)
         self.service.keep_credentials(ctx.view.namespace)
         return response
@@ -104,7 +118,8 @@ class ExternalKeyOperations:
     @operation(_CONFIG, delete=True, works=Works.IN_NAMESPACES)
     async def delete_external_config(self, ctx: RequestContext, config: str) -> Response:
         """Delete a configuration and its links to keys, unless a mount uses one. The external keys stay."""
-        response = await ctx.conclude(await _deletion(ctx, config, "", lambda table: table.delete_config(config)))
+        step = await _deletion(ctx, config, key="", delete=lambda table: table.delete_config(config))
+        response = await ctx.conclude(step)
         self.service.close(ctx.mount.uuid, config)
         return response
 
@@ -139,7 +154,9 @@ class ExternalKeyOperations:
         if body.verify:
             with _verifying():
                 holder = self.service.holder(ctx.view.namespace, config)
-                holder.proofs.clear()  # The same settings may name a new key.
+                # `proofs` lists the keys that have passed a trial decryption. The same settings may now name a new key.
+                holder.proofs.clear()
+                # This only checks that the key exists, and that the response is valid.
                 public_key_of(await holder.call(Call("public_key", settings)))
         return store
 
@@ -184,13 +201,14 @@ def _table(ctx: Context) -> KeyTable:
 
 
 def _new_settings(ctx: Context, config: str, body: WriteConfig) -> Settings:
+    """Return the checked settings after a write, with the stored secrets that its `keep_stored` names."""
     settings = _merged(ctx, Settings, body, lambda: _table(ctx).config(config).settings)
     old = _table(ctx).find_config(config)
-    # A sent secret cannot also be kept: `check_kept_secrets` would let the stored one go to a new receiver.
     stored = secrets_of(old.settings) if old else {}
-    settings = with_stored(
-        settings, body.keep_stored, {name: stored[name] for name in stored if not getattr(body, name)}
-    )
+    # A secret that the client sends cannot also be kept. `check_kept_secrets` would take it for the client's own, and so
+    # would let the stored secret go to a new address.
+    keepable = {name: stored[name] for name in stored if not getattr(body, name)}
+    settings = with_stored(settings, body.keep_stored, keepable)
     check_settings(settings)
     if old:
         check_kept_secrets(old.settings, settings, body)
@@ -219,7 +237,10 @@ def _verifying() -> Iterator[None]:
 async def _check_change[S: (Settings, KeySettings)](
     ctx: RequestContext, config: str, key: str, old: S, new: S, *, verify: bool
 ) -> list[str]:
-    """Reject a change that gives a mount another key, and return the warnings for one that may do so."""
+    """Reject a change that gives a mount another key, and return the warnings for one that may do so.
+
+    An empty `key` means that the configuration changes. Without `verify`, each such change causes only a warning.
+    """
     changed = changed_fields(old, new, _KEY_SELECTORS + _HOLDER_SELECTORS)
     if not changed:
         return []
@@ -227,13 +248,13 @@ async def _check_change[S: (Settings, KeySettings)](
     if not use:
         return []
     risk = f'{use}; if the new "{changed[0]}" selects another key, its ciphertexts and issuers stop working'
-    if verify and changed[0] in _KEY_SELECTORS:
+    if verify and changed[0] in _KEY_SELECTORS:  # These come first in `changed`.
         raise InvalidRequest(f"{risk}. To rotate, link a second key. To correct the link, add verify=false")
     return [risk]
 
 
 async def _deletion(ctx: RequestContext, config: str, key: str, delete: Callable[[KeyTable], None]) -> Step:
-    """Return a step that deletes a key, or without one a configuration, if no mount uses it."""
+    """Return a step that deletes a key, or the configuration if `key` is empty; it fails if a mount uses that."""
 
     def check(use: str) -> None:
         if use:
@@ -243,7 +264,7 @@ async def _deletion(ctx: RequestContext, config: str, key: str, delete: Callable
         table = _table(inner)
         names = [key] if key else table.keys(config)
         granted = {each.uuid: each for name in names for each in table.granted_mounts(config, name)}
-        for mount in granted.values():  # Only these can have begun to use it meanwhile.
+        for mount in granted.values():  # Only a mount with a grant can have begun to use a key since the search below.
             check(_use_by(core_context(inner).view, mount, config, key))
         delete(table)
         return Response()
@@ -253,18 +274,21 @@ async def _deletion(ctx: RequestContext, config: str, key: str, delete: Callable
 
 
 async def _find_use(ctx: RequestContext, config: str, key: str) -> str:
-    """Say which mount uses a key, or without one any key of a configuration; "" if none does."""
+    """Say which mount uses a key, or any key of the configuration if `key` is empty; "" if none does."""
     mounts = ctx.view.router.mounts if _table(ctx).keys(config) else ()
     await ctx.view.load_engines(mounts)
-    async for mount in cooperatively(mounts, 16):
+    async for mount in cooperatively(mounts, _MOUNTS_AT_ONCE):
         if use := _use_by(ctx.view, mount, config, key):
             return use
     return ""
 
 
 def _use_by(view: StateView, mount: Mount, config: str, key: str) -> str:
+    """Do the same as `_find_use`, for one mount."""
     engine = view.engine_of(mount)
-    for reference in engine.external_keys(view.mount_storage(mount.uuid)) if engine else ():
+    if not engine:
+        return ""
+    for reference in engine.external_keys(view.mount_storage(mount.uuid)):
         if reference == f"{config}:{key}" or (not key and reference.startswith(f"{config}:")):
             return f'key "{reference}" is in use by mount "{mount.path}"'
     return ""

@@ -1,4 +1,7 @@
-"""`seal "azurekeyvault"`: an RSA key in Azure Key Vault, with RSA-OAEP-256, through Microsoft's libraries."""
+"""`seal "azurekeyvault"`: an RSA key in Azure Key Vault, with RSA-OAEP-256, through Microsoft's libraries.
+
+That key encrypts the cluster's unseal key, so that a node can unseal itself. `sdk/seals.py` has the base class.
+"""
 
 import contextlib
 import re
@@ -19,7 +22,7 @@ _CLOUDS: Final = {
     "azureusgovernmentcloud": ("vault.usgovcloudapi.net", "login.microsoftonline.us"),
     "azurechinacloud": ("vault.azure.cn", "login.chinacloudapi.cn"),
 }
-"""The domain of key vaults, and the login service."""
+"""For each `environment`: the domain of its key vaults, and the host of its login service."""
 _LIMITS: Final[dict[str, Any]] = {
     "connection_timeout": NETWORK_SECONDS_MAX,
     "read_timeout": NETWORK_SECONDS_MAX,
@@ -35,16 +38,18 @@ class AzureKeyVault(BlockingService):
         domain, authority = _CLOUDS[block.environment]
         self._block = block
         self._authority = block.authority_host or authority
-        self._url = block.endpoint or f"https://{block.vault_name}.{block.resource.removeprefix('https://') or domain}"
+        vault_domain = block.resource.removeprefix("https://") or domain
+        self._url = block.endpoint or f"https://{block.vault_name}.{vault_domain}"
         super().__init__(block, self._url, block.key_name)
         if block.client_secret and not (block.tenant_id and block.client_id):
             raise SealFailed("client_secret needs tenant_id and client_id")
-        silence("azure", "msal", "urllib3")
-        adapt_urllib3()
+        silence("azure", "msal", "urllib3")  # At debug level, these libraries log requests with the unseal key.
+        adapt_urllib3()  # They take no TLS context, so our rules for certificates must be set in urllib3 itself.
 
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         name = self._block.key_name
         with self._client() as client:
+            # The newest version goes into the key id, so that this ciphertext still opens after a rotation in Azure.
             version = client.get_key(name).properties.version
             key = client.get_cryptography_client(name, key_version=version)
             return f"{name}/{version}", key.wrap_key(KeyWrapAlgorithm.rsa_oaep_256, plaintext).encrypted_key
@@ -53,12 +58,14 @@ class AzureKeyVault(BlockingService):
         named = _KEY_ID.fullmatch(stored.key_id)
         if named is None:
             raise SealFailed("the stored key id is not a name with a version")
+        name, version = named.groups()
         with self._client() as client:
-            key = client.get_cryptography_client(named[1], key_version=named[2])
+            key = client.get_cryptography_client(name, key_version=version)
             return key.unwrap_key(KeyWrapAlgorithm.rsa_oaep_256, stored.ciphertext).key
 
     @contextlib.contextmanager
     def _client(self) -> Iterator[KeyClient]:
+        # The library checks that a key vault asks for a token for its own domain. With an `endpoint`, that check is off.
         with (
             contextlib.closing(self._credential()) as credential,
             KeyClient(self._url, credential, verify_challenge_resource=not self._block.endpoint, **_LIMITS) as client,

@@ -1,7 +1,11 @@
 """sys/replication/dr/readiness: the checks of `conclave operator replication`. Not in Vault.
 
-Clusters never connect to each other, so the command reads the requirements of one, and posts them to the other. The active
-node checks only its own plugins, files and configuration.
+Before a cluster changes its role, the command asks whether it could serve certain data as the primary. The *requirements* of
+that data are a cluster version, plugins and audit devices. The response lists the *problems* that the cluster would have.
+
+Clusters never connect to each other: the primary writes to an *archive*, and its secondaries read that. So the command reads
+the requirements of one cluster, and posts them to the other. The active node checks only its own plugins, files and
+configuration.
 """
 
 import asyncio
@@ -92,7 +96,8 @@ class ReadinessOperations:
             audit_blocks=[device.path for device in devices if device.is_declared],
         )
         found = await self._readiness(ctx.view, requirements)
-        if body.try_archive and settings and not self.jobs.is_paused:  # A copy leaves the archive alone.
+        # A node with `pause_jobs` runs a copy of a cluster, for a restore drill. It leaves the original's archive alone.
+        if body.try_archive and settings and not self.jobs.is_paused:
             found["problems"] += await self._archive_problems(settings)
         return Response(found | {"requirements": structs.asdict(requirements)})
 
@@ -113,6 +118,7 @@ class ReadinessOperations:
             if problem:
                 problems.append(problem)
         problems += await self._audit_problems(view, needed)
+        # With `is_lossless`, `find_risks` looks only for sealed namespaces.
         return {
             "cluster_version": membership.cluster_version(),
             "consensus_id": membership.cluster_id,
@@ -129,7 +135,11 @@ class ReadinessOperations:
             yield "the active node has pause_jobs, so it would neither revoke leases nor write the archive"
 
     async def _archive_problems(self, settings: ArchiveSettings) -> list[str]:
-        """A secondary only reads, so a read-only role or mount would first show at its claim."""
+        """Try to write to the archive.
+
+        A secondary only reads it. So read-only credentials or a read-only file system would otherwise show only when the
+        secondary takes the archive over.
+        """
         try:
             archive = await open_archive(settings, self.archives.allowed_paths)
             async with probed(archive, is_append_only=settings.is_append_only):
@@ -138,7 +148,11 @@ class ReadinessOperations:
             return [f"the active node cannot write to the archive: {error}"]
 
     async def _audit_problems(self, view: StateView, needed: Requirements) -> list[str]:
-        """A secondary opens no device. Its promotion opens those from the API, and those of its own configuration."""
+        """Try the audit devices that this cluster would open as the primary.
+
+        A secondary opens no device. Its promotion opens those that were enabled through the API, and those in the `audit`
+        blocks of its own configuration.
+        """
         blocks = {
             block["path"].strip("/") + "/": (block["type"], block["options"])
             for block in self.provided.sanitized_config.get("audit", ())
@@ -156,6 +170,7 @@ class ReadinessOperations:
                 await asyncio.wait_for(asyncio.to_thread(_try_device, kind, options, forbidden), 2 * PROBE_SECONDS_MAX)
             except (DeviceFailed, InvalidRequest, OSError) as error:
                 problems.append(f"the audit device {path!r} fails on the active node: {str(error) or 'it hangs'}")
+        # The other cluster may have log files for which this one has no device yet.
         tried = {destination(kind, options) for kind, options in devices.values()}
         untried = sorted(set(needed.audit_files) - tried)
         unusable = [name for name in untried if not await asyncio.to_thread(_is_writable, name)]
@@ -166,7 +181,7 @@ async def _has_data(view: StateView) -> bool:
     """Tell whether there are namespaces or mounts, except as `conclave setup` leaves them: no secret, and one user."""
     if any(view.namespaces.descendants(view.namespace)):
         return True
-    of_setup = ["userpass", "kv-v2"]
+    of_setup = ["userpass", "kv-v2"]  # in the order of their paths
     added = (mount for mount in view.router.mounts if mount.engine_key not in BUILT_IN_TYPES)
     mounts = list(islice(added, len(of_setup) + 1))  # One more mount is enough to show a difference.
     if [mount.engine_key for mount in mounts] != of_setup:
@@ -206,13 +221,13 @@ async def _plugin_problem(view: StateView, plugin: str) -> str:
 
 
 def _try_device(kind: str, options: Mapping[str, str], forbidden: Sequence[Path]) -> None:
-    """Check a file, or connect to a socket. A test record would break a chain, so nothing is written."""
+    """Check a file, or connect to a socket. Nothing is written: a test record would break a chained audit log."""
     if kind == "file":
         check_file(destination(kind, options), forbidden)
         return
     with closing(open_device(kind, options, forbidden, PROBE_SECONDS_MAX)) as device:
         for _ in range(round(PROBE_SECONDS_MAX / POLL_SECONDS)):
-            with suppress(DeviceBusy):
+            with suppress(DeviceBusy):  # The device is not ready yet, so it is checked again.
                 device.check(has_failed=False)
                 return
             time.sleep(POLL_SECONDS)
@@ -225,7 +240,7 @@ def _is_writable(name: str) -> bool:
         return True
     path = Path(name).absolute()
     try:
-        existing = next(filter(exists, (path, *path.parents)))
+        existing = next(filter(exists, (path, *path.parents)))  # the file, or else its nearest ancestor that exists
         if existing == path:
             return not is_directory(path) and os.access(path, os.W_OK)
         return is_directory(existing) and os.access(existing, os.W_OK)

@@ -1,4 +1,8 @@
-"""ssh: the authority's public key, certificates for pasted keys, and one-time passwords."""
+"""The pages of an ssh mount: the authority's public key, certificates for pasted keys, and one-time passwords.
+
+An *item* is one role, and a *use* is something that a client can do with it (`items.py`). A handler that is both a `page` and
+an `action` shows a form, and also takes its submission.
+"""
 
 import time
 from typing import Final
@@ -13,10 +17,13 @@ from conclave.ui.pages.engines.certificates import describe_ssh
 from conclave.ui.pages.engines.items import Collection, Use, item_for, overview_of
 from conclave.ui.routing import action, page
 
+# A role either signs keys ("ca") or gives passwords ("otp"). If the token may not read the role, its record is empty, and
+# both uses suit it.
 SIGN: Final = Use("sign", "Sign a key", suits=lambda role: role.get("key_type") != "otp")
 PASSWORD: Final = Use("creds", "Get a password", suits=lambda role: role.get("key_type") != "ca")
 ROLES: Final = Collection("roles", "role", (SIGN, PASSWORD))
 
+# In the forms, these fields replace those of the same names that the routes declare.
 _PUBLIC_KEY: Final = Field(
     "public_key", description="The line in a file such as `~/.ssh/id_ed25519.pub`.", is_required=True
 )
@@ -49,7 +56,7 @@ async def generate_authority(ctx: PageContext) -> Response:
 async def sign(ctx: PageContext, name: str) -> Response:
     item, _ = await item_for(ctx, ROLES, name, SIGN)
     is_for_hosts = item.record.get("allow_host_certificates", False)
-    first = ["public_key", "valid_principals", "ttl"]
+    first = ["public_key", "valid_principals", "ttl"]  # The form shows these fields, and folds the others away.
     if is_for_hosts:
         first.append("cert_type")
     is_only_for_hosts = is_for_hosts and not item.record["allow_user_certificates"]
@@ -61,6 +68,7 @@ async def sign(ctx: PageContext, name: str) -> Response:
         proposed={"cert_type": "host"} if is_only_for_hosts else {},
     )
     await form.load(ctx)
+    # `submit` returns None if the input is rejected. The form is then shown again.
     if ctx.is_post and (reply := await form.submit(ctx, f"{ctx.mount.path}sign/{name}")):
         certificate = describe_ssh(reply.data["signed_key"])
         is_host = form.controls["cert_type"].text == "host"

@@ -17,19 +17,19 @@ DEFAULT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 130
 """The memory of an entry in the cache's own tables."""
 ENTRY_SHARE: Final = 4
-"""An entry that is larger than this part of the budget is not stored."""
+"""An entry is not stored if it is larger than the budget divided by this."""
 EVICTED_BYTES: Final = 32 << 10
 """An eviction frees this much more than necessary, so that most additions need none."""
 VICTIM_SHARE: Final = 8
-"""This part of a cache is chosen for eviction at once, because choosing visits every key."""
+"""One in this many keys of a cache is chosen for later evictions at once, because choosing visits every key."""
 ADMITTED_SHARE: Final = 16
 """When the budget is nearly used up, `Budget.admits` accepts one in this many results. A frequent key still gets in soon."""
 EAGER_ENTRIES: Final = 64
-"""See `Cache.is_wanted`. So few entries take little memory, even if they are never used."""
+"""Below this many entries, `Cache.is_wanted` accepts every key. They take little memory, even if they are never used."""
 MISSES_MAX: Final = 1 << 17
 """The size in bytes of the table in which `Cache.is_wanted` remembers recent misses. It is outside the budget."""
 DECAY_SHARE: Final = 256
-"""The part of each cache that `Budget.decay` drops. Most entries outlast the five minutes between an agent's reads."""
+"""`Budget.decay` drops one in this many entries. So most entries outlast the five minutes between an agent's reads."""
 
 
 class Budget:
@@ -42,7 +42,8 @@ class Budget:
 
     def __init__(self, limit_bytes: int = DEFAULT_BYTES) -> None:
         self.limit_bytes = limit_bytes
-        self.free_bytes = limit_bytes  # at least this; only `evict` counts removed entries
+        # A lower bound: `Cache.put` subtracts from it, but `Cache.drop` adds nothing back. `evict` makes it exact again.
+        self.free_bytes = limit_bytes
         self.on_evicted: Callable[[int], None] = lambda _count: None
         self._caches: WeakValueDictionary[int, Cache[object, object]] = WeakValueDictionary()
         self.lock = threading.RLock()
@@ -58,7 +59,10 @@ class Budget:
             return sum(cache.size_bytes for cache in self._caches.values())
 
     def admits(self) -> bool:
-        """Tell whether a cheap result is worth an entry. Once each one evicts another, only a random share is."""
+        """Tell whether to cache a result that is cheap to compute again.
+
+        When the budget is nearly used up, each new entry would evict another one. Then only a random share is accepted.
+        """
         return self.free_bytes > 2 * EVICTED_BYTES or random() * ADMITTED_SHARE < 1
 
     def resize(self, limit_bytes: int) -> None:
@@ -87,7 +91,12 @@ BUDGET: Final = Budget()
 
 
 class _Sizes[K](dict[K, int]):
-    """A plain dictionary leaves the garbage collector and returns to it. So it is never frozen, and slows each collection."""
+    """The size of each entry in bytes. It is a subclass only so that the garbage collector always tracks it.
+
+    `gc.freeze` (`telemetry/memory.py`) exempts the tracked objects from later collections. The collector can stop tracking a
+    plain dictionary at a collection, and track it again later. Such a dictionary is never frozen, so each collection would
+    examine all its keys.
+    """
 
     __slots__ = ()
 
@@ -102,7 +111,7 @@ class Cache[K, V](dict[K, V]):
         self.size_bytes = 0
         self._budget = budget
         self._sizes: _Sizes[K] = _Sizes()
-        self._victims: list[K] = []
+        self._victims: list[K] = []  # random keys that `shrink` drops next
         self._misses: bytearray | None = None
         budget.add(self)
 
@@ -118,8 +127,10 @@ class Cache[K, V](dict[K, V]):
             return True
         misses = self._misses = self._misses or bytearray(MISSES_MAX)
         rest, place = divmod(hash(key), MISSES_MAX)
-        before, misses[place] = misses[place], rest % 255 + 1
-        return before == misses[place]
+        mark = rest % 255 + 1
+        has_missed_before = misses[place] == mark
+        misses[place] = mark
+        return has_missed_before
 
     def put(self, key: K, value: V, size_bytes: int) -> None:
         """Add or replace an entry. `size_bytes` estimates the memory of its key and its value."""
@@ -154,7 +165,7 @@ class Cache[K, V](dict[K, V]):
             self.size_bytes = 0
 
     def sample(self, share: int) -> list[K]:
-        """Return one of `share` keys; each has the same chance."""
+        """Return one in every `share` keys; each has the same chance."""
         return list(self)[randrange(share) :: share]
 
     def shrink(self, size_bytes: int) -> int:

@@ -1,11 +1,15 @@
 """Keeps the store as small as the live data: the leader writes its state as a checkpoint, and deletes the log before it.
 
+`records.py` describes what the external store holds: the log in *batches*, a checkpoint in numbered *chunks*, and the *head*,
+the one record that says who leads, where the log ends and which checkpoint is current.
+
 Rules enforced here:
 
 * A checkpoint is due when the log has half the size of the last one. So the work for each write stays constant, and the
   store holds at most about 2.5 times the state.
-* The state comes from this node's cache, and replaces the only other copy. So each record is authenticated first,
-  and the state is compared with that of another member. If none matches it, it is compared with the store.
+* A checkpoint is made from this node's cache of the state, and replaces the only other copy. So each record is authenticated
+  first, and the state is compared with those of the other members. If none of them confirms or contradicts the state, the
+  checkpoint is compared with the store.
 * The head names a checkpoint only when it is complete. The next attempt overwrites the chunks of an interrupted one.
 * Every change is a small write through `Leadership`. So it fails once another node leads, and delays entries only briefly.
 
@@ -42,8 +46,9 @@ log = logging.getLogger(__name__)
 LOG_BYTES_MIN: Final = 4 << 20
 """A shorter log is not worth a checkpoint."""
 TRIMMED_ENTRIES_MAX: Final = 1024
+"""The most log entries that one write to the store deletes."""
 TRIMMED_CHUNKS_MAX: Final = 32
-"""What one write deletes."""
+"""The most chunks that one write to the store deletes."""
 ROUND_BYTES_MAX: Final = 128 << 20
 """A round ends early after this much log. The store holds about three rounds, and etcd's default quota is 2 GiB."""
 ROUND_STEPS: Final = 5
@@ -85,7 +90,7 @@ class Compaction:
         rounds = 1
         while True:
             await self._pause(rounds)
-            rounds = min(2 * rounds, RETRY_ROUNDS_MAX)
+            rounds = min(2 * rounds, RETRY_ROUNDS_MAX)  # the next pause, unless this round succeeds
             try:
                 await self._trim()
                 if self._is_due(self._leadership.head):
@@ -114,14 +119,15 @@ class Compaction:
         while (head := self._leadership.head).trimmed_index < head.checkpoint.index:
             index = min(head.checkpoint.index, head.trimmed_index + TRIMMED_ENTRIES_MAX)
             deleted = batch_key(head.trimmed_index + 1), batch_key(index + 1)
-            await self._leadership.amend(Amendment(partial(structs.replace, trimmed_index=index), (), deleted))
+            await self._leadership.amend(Amendment(partial(structs.replace, trimmed_index=index), deleted=deleted))
         while (head := self._leadership.head).trimmed_chunk < head.checkpoint.first_chunk:
             number = min(head.checkpoint.first_chunk, head.trimmed_chunk + TRIMMED_CHUNKS_MAX)
             deleted = chunk_key(head.trimmed_chunk), chunk_key(number)
-            await self._leadership.amend(Amendment(partial(structs.replace, trimmed_chunk=number), (), deleted))
+            await self._leadership.amend(Amendment(partial(structs.replace, trimmed_chunk=number), deleted=deleted))
 
     async def _write_checkpoint(self) -> None:
         before = self._leadership.head
+        # The checkpoint is read from the flushed state. Wait until that state includes all entries so far.
         while self._machine.durable_index < before.index:  # noqa: ASYNC110  # flushes have no event
             await asyncio.sleep(self._timing.fast_poll_seconds)
         with contextlib.closing(self._state.open_reader()) as reader:
@@ -132,10 +138,12 @@ class Compaction:
             raise Corrupt("the other members do not confirm this node's state")
 
         def published(head: Head) -> Head:
+            # Entries were added while the chunks were written. Only those count towards the next checkpoint.
             return structs.replace(head, checkpoint=checkpoint, log_bytes=head.log_bytes - before.log_bytes)
 
+        # An interrupted attempt may have written more chunks than this one.
         leftovers = chunk_key(checkpoint.end_chunk), chunk_key(NUMBER_MAX)
-        await self._leadership.amend(Amendment(published, (), leftovers))
+        await self._leadership.amend(Amendment(published, deleted=leftovers))
         self._written_at = self._runtime.clock()
         log.info("wrote a checkpoint", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
 
@@ -158,7 +166,7 @@ class Compaction:
             await self._leadership.amend(Amendment(puts=[(chunk_key(end), chunk)]))
             end = end + 1
             size_bytes = size_bytes + len(chunk)
-        return Checkpoint(index, first, end, size_bytes)
+        return Checkpoint(index=index, first_chunk=first, end_chunk=end, size_bytes=size_bytes)
 
     async def _read_next(self, chunks: Iterator[tuple[bytes, Pairs]]) -> tuple[bytes, Pairs] | None:
         try:

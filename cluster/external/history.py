@@ -1,11 +1,12 @@
 """Decides whether a node may follow a store: one that has lost acknowledged writes must not be used without notice.
 
 A store goes back in time when an asynchronous replica is promoted, or a backup is restored. Revoked tokens would work again,
-and deleted secrets return. Only a running node can notice that. It *marks* the head by setting `lost_index` to its own
+and deleted secrets return. Only a running node can notice that: it has applied an entry that the store's *head*, the record
+that says where the log ends (`records.py`), does not include. The node *marks* the head by setting `lost_index` to its own
 applied index. All nodes then stop, also new ones, until an operator accepts the loss of that index (`accepted_index`).
 
 After a failover of the database, its deposed primary also shows an old head, although nothing is lost. But that server cannot
-commit the mark. So without a mark, a node only waits.
+commit the mark. So while an old head has no mark, a node only waits, and needs no operator.
 """
 
 import logging
@@ -37,7 +38,12 @@ class Position(Struct, frozen=True):
 
 
 def objection(head: Head | None, applied: Position) -> str:
-    """Return why a node must not follow a head that was read after it had applied an entry; empty if it may. Pure."""
+    """Return why a node must not follow a head; empty if it may. Pure.
+
+    Args:
+        head: None if the store is empty.
+        applied: the node's position from before it read the head. The head may lack a later entry without any loss.
+    """
     if applied.cluster_id and (head is None or head.cluster_id != applied.cluster_id):
         return REPLACED
     if head is None:
@@ -53,7 +59,14 @@ def objection(head: Head | None, applied: Position) -> str:
 
 
 async def record_loss(stored: StoredLog, head: Head, applied: Position, accepted_index: int) -> bool:
-    """Mark a head that lacks applied entries, or remove a mark that was accepted; return whether there was such a need."""
+    """Mark a head that lacks applied entries, or remove a mark whose loss an operator has accepted.
+
+    Args:
+        accepted_index: the `lost_index` that the operator has accepted; 0: none.
+
+    Returns:
+        Whether a write was tried. It has no effect if the head has changed meanwhile, so the caller reads the head again.
+    """
     if head.version > PROTOCOL:  # It may have fields that this node would drop.
         return False
     if not head.lost_index and (lost_index := _lost_index(head, applied)):
@@ -69,9 +82,12 @@ async def record_loss(stored: StoredLog, head: Head, applied: Position, accepted
 
 def is_accepted(head: Head, applied: Position, accepted_index: int) -> bool:
     """Tell whether this node may remove a head's mark. Pure."""
-    return 0 < head.lost_index == accepted_index and head.version <= PROTOCOL and not applied.cluster_id
+    is_loss_accepted = head.lost_index > 0 and head.lost_index == accepted_index
+    has_applied_nothing = not applied.cluster_id  # Otherwise its state may contain the lost entries.
+    return is_loss_accepted and head.version <= PROTOCOL and has_applied_nothing
 
 
 def _lost_index(head: Head, applied: Position) -> int:
+    """Return the index of the applied entry if the store has lost it; otherwise 0."""
     is_lost = head.cluster_id == applied.cluster_id and not head.includes(applied.index, applied.term)
     return applied.index if is_lost else 0

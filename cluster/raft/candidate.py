@@ -1,13 +1,18 @@
 """Elections: the pre-vote (dissertation, section 9.6), the vote, and the messages that a candidate receives.
 
-Rules: A node does not campaign while a committed membership change is unapplied. Nor does it campaign while it sticks
-to a leader (`Raft.is_sticky`), unless that leader requests it. A candidate requests votes only when its term, its own
-vote and its log are durable, and only then counts its own vote (a message to itself in the same queue). Only the first
-response of each peer counts.
+In a pre-vote, a node asks whether it would get the votes of the next term, without raising its own term. Rules:
 
-A candidate that requested votes earlier and crashed would forget the term. It could then campaign again in the same
-term with a shorter log, and count a vote that was given to the longer one; or win the term twice, and write different
-entries with the same index and term.
+* A node does not campaign while a committed membership change is unapplied.
+* For a while after a leader's message, a node *sticks* to that leader (`Raft.is_sticky`), because the leader's read lease may
+  rely on it. The node does not campaign then, unless the leader requests it. The vote requests of such a transfer are
+  `forced`, so that the other sticky nodes may grant them.
+* A candidate requests votes only when its term, its own vote and its log are durable, and only then counts its own vote. For
+  that, it sends the vote to itself as a message, which waits for the disk in the same queue as the requests.
+* Only the first response of each peer counts.
+
+Suppose that a candidate requested votes before its term was durable, and crashed. It would forget the term. It could then
+campaign again in the same term with a shorter log, and count a vote that was given to the longer one; or win the term twice,
+and write different entries with the same index and term.
 """
 
 from conclave.cluster.raft import follower, leader
@@ -94,6 +99,11 @@ def _awaited(raft: Raft) -> MessageKind:
 
 
 def _count(raft: Raft, message: Message) -> None:
+    """Record a voter's response, and act on the result of the election if there is one.
+
+    The response's commit index may reveal a committed membership change. `learn_commit` then makes this node a follower,
+    because it has requested the votes under the previous configuration.
+    """
     follower.learn_commit(raft, message)
     if raft.role is Role.FOLLOWER:
         return

@@ -22,7 +22,15 @@ COUNTERS: Final = {
 
 
 class Metrics:
-    """Totals since the start; `prefix` is like "vault.agent"."""
+    """The counters and gauges of one process. The plugins of kube-apiserver (`kubernetes/plugins/`) use this class, too.
+
+    Counters are totals since the start. Declare all metrics before other threads count or read them: the lock protects only
+    the additions of `count`.
+
+    Args:
+        prefix: of each metric's name, such as "vault.agent".
+        counters: the description of each counter, by its name.
+    """
 
     def __init__(self, prefix: str, counters: Mapping[str, str] = COUNTERS) -> None:
         self.is_authenticated = False
@@ -34,12 +42,12 @@ class Metrics:
         self.add_gauge("authenticated", "1 if the last login succeeded.", lambda: int(self.is_authenticated))
 
     def add_counter(self, name: str, meaning: str) -> None:
-        """Declare a counter; before the start."""
+        """Declare a counter."""
         self._meanings[name] = meaning
         self._counts[name] = 0
 
     def add_gauge(self, name: str, meaning: str, read: Callable[[], float]) -> None:
-        """Declare a gauge that is read on demand; before the start."""
+        """Declare a gauge. Each report calls `read` for its value."""
         self._meanings[name] = meaning
         self._gauges[name] = read
 

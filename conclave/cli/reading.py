@@ -2,6 +2,8 @@
 
 Documents (policies, JSON, certificates) may have any encoding that identifies itself. Secrets are read unchanged. Standard
 input is read as bytes, so the terminal's locale has no effect.
+
+A `word` is the argument of the command line that names the input: the path of a file, or "-" for standard input.
 """
 
 from pathlib import Path
@@ -17,7 +19,8 @@ VALUE_BYTES_MAX: Final = 32 << 20
 def document(word: str, stdin: IO[str]) -> str:
     """Return the text of a file, or of stdin for "-", with plain line ends.
 
-    TextError: it cannot be read; the message contains the source, the position and the cause.
+    Raises:
+        TextError: it cannot be read; the message contains the source, the position and the cause.
     """
     return plain_lines(text(word, stdin))
 
@@ -42,19 +45,20 @@ def line(stdin: IO[str]) -> str:
 
 
 def _content(word: str, stdin: IO[str]) -> tuple[bytes, str]:
+    """Return the bytes of the input, and the name of their source for error messages."""
     if word == "-":
         return _input(stdin), STANDARD_INPUT
     try:
         return read_file(Path(word).expanduser(), VALUE_BYTES_MAX), word
     except TextError as error:
-        if isinstance(error.__cause__, OSError):  # in the words that scripts look for
+        if isinstance(error.__cause__, OSError):  # Scripts look for "open PATH" and the system's error in lower case.
             raise TextError(f"open {word}", error.problem.lower()) from error
         raise
 
 
 def _input(stdin: IO[str], *, all_of_it: bool = True) -> bytes:
     source = getattr(stdin, "buffer", None)
-    if source is None:  # in tests
+    if source is None:  # Tests pass a stream that has only text.
         return (stdin.read() if all_of_it else stdin.readline()).encode("utf-8", "surrogateescape")
     content: bytes = source.read() if all_of_it else source.readline()
     return content

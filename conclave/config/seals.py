@@ -1,6 +1,9 @@
 """The `seal` blocks of the configuration: their keys, and the environment variables that stand for them. Pure.
 
-`system/lifecycle/seals/` uses them. Source: Vault's and OpenBao's documentation, "Configuration: seal".
+A *key* in `_key` and in "the keys of a seal" is a setting of the block, not a cryptographic key. `seal_rules.py` fills the
+keys from the environment and checks them. `system/lifecycle/seals/` uses the result.
+
+Source: Vault's and OpenBao's documentation, "Configuration: seal".
 """
 
 from collections.abc import Mapping
@@ -10,7 +13,12 @@ from msgspec import Meta, Struct, field
 
 
 def _key(description: str, *overrides: str, defaults: tuple[str, ...] = (), is_required: bool = False) -> Meta:
-    """Describe a key. The variables in `overrides` win over the file; those in `defaults` count if it lacks the key."""
+    """Return a key's description for users, with the rules that `seal_rules.py` reads from `extra`.
+
+    Args:
+        overrides: environment variables that win over the file.
+        defaults: environment variables that count only if the file lacks the key.
+    """
     parts = [description]
     if is_required:
         parts.append("Required.")
@@ -22,7 +30,9 @@ def _key(description: str, *overrides: str, defaults: tuple[str, ...] = (), is_r
 
 
 def _with_bao(names: tuple[str, ...]) -> tuple[str, ...]:
-    return (*(f"BAO_{name.removeprefix('VAULT_')}" for name in names if name.startswith("VAULT_")), *names)
+    """Return the names of variables, preceded by OpenBao's name for each one that starts with `VAULT_`."""
+    bao_names = [f"BAO_{name.removeprefix('VAULT_')}" for name in names if name.startswith("VAULT_")]
+    return (*bao_names, *names)
 
 
 class Seal(Struct, frozen=True, kw_only=True):

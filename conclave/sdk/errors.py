@@ -10,9 +10,11 @@ from typing import Final
 from conclave.formats.redaction import redacted
 
 NEEDS_REASON: Final = "give a reason with -approval-reason or the header X-Conclave-Approval-Reason"
+"""The advice if a request needs an approval, and its approvers must be given a reason."""
 OTHER_ROUTE: Final = "a rule for another route to the same object does not permit this request"
+"""A cause for `permission_denied`: an object can be reached by several routes, and the rules for all of them apply."""
 NEEDS_APPROVAL: Final = "this request needs an approval"
-"""Clients match these words, in a denial and in the warning of a stored request."""
+"""Clients match these words: in a denial, and in the warning that a request was stored until it is approved."""
 
 
 class RequestError(Exception):
@@ -35,7 +37,7 @@ class RequestError(Exception):
 
 
 def kind_of(error: RequestError) -> type[RequestError]:
-    """Return the class of this module for an error; engines may have subclasses."""
+    """Return an error's class, or its nearest base class in this module if it is a subclass, such as an engine's."""
     return next(kind for kind in type(error).__mro__ if kind.__module__ == __name__)
 
 
@@ -59,7 +61,8 @@ class InvalidCredentials(InvalidRequest):
 
     Args:
         user_exists: whether the provider has a user with that name, if it tells. Clients never see this.
-        guess: a digest of the wrong credentials, for a name that many clients share. Their repeats then do not count.
+        guess: a digest of the wrong credentials, for a name that many clients share. The same credentials then count only
+            once, so that one outdated client cannot lock the name for all others.
     """
 
     user_exists: bool | None = None
@@ -147,7 +150,8 @@ class InternalError(RequestError):
 
 def permission_denied(cause: str = "") -> PermissionDenied:
     """Return the denial by a policy, in the words that clients match."""
-    return PermissionDenied(f"1 error occurred:\n\t* permission denied{cause and ': '}{cause}\n\n")
+    separator = ": " if cause else ""
+    return PermissionDenied(f"1 error occurred:\n\t* permission denied{separator}{cause}\n\n")
 
 
 def invalid_token() -> PermissionDenied:

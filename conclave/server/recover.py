@@ -1,6 +1,7 @@
 """Recovers a cluster that has lost its quorum permanently, from the data of one stopped survivor.
 
-There are two ways. Both use `cluster/membership/recovery.py`, which explains the procedure and why it is safe.
+There are two ways. Both use `cluster/membership/recovery.py`, which explains the procedure and why it is safe. It also
+defines the *unsure* entries: those after the survivor's commit index, which the lost members may or may not have committed.
 
 * `conclave operator raft recover -path=DATA` shows what this survivor holds and what would be lost, and with `-apply` makes
   it the only member.
@@ -26,7 +27,7 @@ PEERS_FILES: Final = ("peers.json", "raft/peers.json")
 """Paths of that file in the data directory; the second is Vault's."""
 USED_SUFFIX: Final = ".used"
 SHOWN_COLUMNS: Final = 118
-"""The maximum length of a line; that of the advice below it."""
+"""The report's lines are wrapped at this width, which is about that of `ADVICE`."""
 ADVICE: Final = """
 Nothing has been changed. If a majority of these members is gone for good:
 
@@ -78,7 +79,7 @@ def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:
     file = next((each for each in files if is_file(each)), None)
     if file is None:
         return False
-    require_unmarked(directory / "state")
+    require_unmarked(directory / "state")  # A state that is marked as damaged must not become the only copy.
     try:
         peers = msgspec.json.decode(file.read_bytes(), type=list[_Peer])
     except msgspec.DecodeError as error:
@@ -120,8 +121,8 @@ def describe(survivor: Survivor) -> str:
 def describe_outcome(survivor: Survivor) -> str:
     """Return what a recovery keeps, commits and loses, as exactly as this survivor can know.
 
-    After its commit index it knows nothing of the others. They may hold more entries, or other ones of a later term instead
-    of its own, and any of those may have been acknowledged.
+    The survivor knows nothing of the other members' logs after its own commit index. They may hold more entries, or entries
+    of a later term in place of the survivor's, and any of those may have been acknowledged.
     """
     commit_index = survivor.commit_index
     last_index = survivor.last_index
@@ -164,6 +165,7 @@ def _range(first: int, last: int) -> str:
 
 
 def _apply(log: LogStore, overlay: Overlay, survivor: Survivor, address: str = "") -> None:
+    """Recover, and flush the applied entries from memory to the state on disk. An `address` replaces the node's own."""
     recover(log, overlay, survivor, address)
     job = overlay.begin_flush()
     if job is not None:

@@ -40,7 +40,7 @@ FLUSH_SECONDS_MAX: Final = 2.0
 REPEATS_MAX: Final = 5
 """Lines of a `ClientWarning` in a minute, for each reason: a balancer's check must not hide another client's failure."""
 ALWAYS: Final = 100
-"""Above every level; shown as info."""
+"""The level of `say`. It is above every other level, so that no setting hides the line, but is shown as info."""
 logging.addLevelName(ALWAYS, "INFO")
 logging.addLevelName(logging.INFO, "INFO")  # Otherwise `setLevel("INFO")` of a plugin or library would mean ALWAYS.
 LEVELS: Final = {
@@ -52,7 +52,9 @@ LEVELS: Final = {
 }
 _NAMES: Final = {logging.DEBUG: "debug", logging.INFO: "info", logging.WARNING: "warn", logging.ERROR: "error"}
 _STANDARD_ATTRIBUTES: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
+"""The attributes of a log record that do not come from `extra`."""
 _line_locks: Final[WeakValueDictionary[tuple[int, int], threading.Lock]] = WeakValueDictionary()
+"""By the device and inode of a file or pipe, so that all its descriptors share one lock."""
 
 
 class TextFormatter(logging.Formatter):
@@ -141,6 +143,7 @@ class Output(logging.Handler):
         super().__init__()
         self.setFormatter(formatter)
         self._place = place
+        # A string is a line to write. A function is called by the thread, after it has written the earlier lines.
         self._waiting: SimpleQueue[str | Callable[[], object]] = SimpleQueue()
         self._dropped_count = 0
         threading.Thread(target=self._write, name="log", daemon=True).start()
@@ -174,7 +177,8 @@ class Output(logging.Handler):
                 continue
             self._put(waiting)
             dropped_count = self._dropped_count
-            if dropped_count > reported_count:  # lines are only dropped while others wait, so one of those follows
+            # Lines are dropped only while the queue is full. So a check after each written line notices every drop.
+            if dropped_count > reported_count:
                 self._put(self._note(dropped_count - reported_count))
                 reported_count = dropped_count
 
@@ -184,8 +188,7 @@ class Output(logging.Handler):
 
     def _note(self, count: int) -> str:
         """Return the line about dropped lines. It is only for this destination, and bypasses its full queue."""
-        record = log.makeRecord(log.name, logging.ERROR, "", 0, "lines were dropped", (), None, extra={"count": count})
-        return self.format(record) + "\n"
+        return self.format(_record(log, logging.ERROR, "lines were dropped", {"count": count})) + "\n"
 
     def _reopen(self) -> None:
         try:
@@ -227,7 +230,7 @@ def set_level(level: str) -> None:
 
 
 def settle_level() -> None:
-    """Set the logger's level to the lowest of its handlers, after a change of these."""
+    """Set the root logger's level to the lowest level of its handlers. Call this after a change of the handlers."""
     root = logging.getLogger()
     root.setLevel(min((handler.level for handler in root.handlers if handler.level), default=logging.INFO))
     logging.getLogger("asyncio").setLevel(logging.WARNING)
@@ -239,7 +242,7 @@ def watch(level: str, form: str, take: Callable[[str], object]) -> Callable[[], 
     Args:
         level: as for `configure`.
         form: as for `configure`.
-        take: called with each line without its line break, in the logging thread.
+        take: called with each line without its line break, in the thread that logs the line.
     """
     handler = _Watch(formatter(form), take)
     handler.setLevel(LEVELS[level])
@@ -272,11 +275,18 @@ def reopen() -> None:
 
 def say(logger: logging.Logger, message: str, **fields: object) -> None:
     """Log the response to an operator's signal, regardless of the level."""
-    logger.handle(logger.makeRecord(logger.name, ALWAYS, "", 0, message, (), None, extra={**fields}))
+    logger.handle(_record(logger, ALWAYS, message, fields))
+
+
+def _record(logger: logging.Logger, level: int, message: str, fields: dict[str, object]) -> logging.LogRecord:
+    return logger.makeRecord(logger.name, level, fn="", lno=0, msg=message, args=(), exc_info=None, extra=fields)
 
 
 class ClientWarning:
-    """A warning with a rate limit, because any client can cause it. A line counts the omitted ones of its reason."""
+    """A warning with a rate limit, because any client can cause it.
+
+    Each reason gets `REPEATS_MAX` lines a minute. The next line of that reason says in `omitted` how many were left out.
+    """
 
     def __init__(self, logger: logging.Logger, message: str) -> None:
         self._logger = logger
@@ -324,7 +334,8 @@ def _module(record: logging.LogRecord) -> str:
 
 def _timestamp(record: logging.LogRecord, *, digits: int) -> str:
     whole = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
-    return f"{whole}.{int(record.created % 1 * 10**digits):0{digits}}Z"
+    fraction = int(record.created % 1 * 10**digits)
+    return f"{whole}.{fraction:0{digits}}Z"
 
 
 def _quoted(value: object) -> str:

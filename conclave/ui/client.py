@@ -1,10 +1,11 @@
-"""The API as pages use it: the request path of every client, without the socket.
+"""The client with which the web interface's pages call the API, within the server's process and without a socket.
 
 A call is translated and rendered by the functions of `api/protocol/`, and passes the listener's restrictions. So policies,
 audit, quotas, namespaces and forwarding apply, and a page sees the JSON that any client would see.
 
-A call is *guarded* if a control group makes it wait for an approval. Opening a page must not file a request for approval, so
-such a call raises `Guarded`. The person can then file it with a button (`held_requests.py`).
+A call is *guarded* if a policy's control group makes it wait for an approval. The API would *hold* such a call: store it as a
+request for the approvers. Opening a page must not file such a request, so a guarded call raises `Guarded` instead. The person
+can then file it with a button (`held_requests.py`).
 """
 
 import asyncio
@@ -62,6 +63,7 @@ encode_json: Final = msgspec.json.Encoder(enc_hook=_literal_of, decimal_format="
 decode_json: Final = msgspec.json.Decoder(float_hook=Number).decode
 
 _POLICY_DENIALS: Final = (permission_denied().messages, permission_denied(OTHER_ROUTE).messages)
+"""The messages that become `Denied`. Other causes of `PermissionDenied`, such as an invalid token, are raised unchanged."""
 _ENVELOPE_FIELDS: Final = ("data", "auth", "wrap_info", "lease_id", "lease_duration", "renewable", "warnings")
 
 
@@ -104,13 +106,13 @@ class ApiCall(Struct, frozen=True):
 class Offer(NamedTuple):
     """What a person can do about a guarded call: file it, or open the request that this browser has filed."""
 
-    encrypted_call: str = ""
-    address: str = ""
+    encrypted_call: str = ""  # for the button that files it; empty if it is filed already
+    address: str = ""  # of the page of the filed request; empty if there is none
     is_approved: bool = False
 
 
 class Guarded(Denied):
-    """A call that needs an approval. None was requested; a page that does not handle this offers that."""
+    """A call that needs an approval, which was not requested. If no page catches this, an error page offers the request."""
 
     def __init__(self, operation: str, call: ApiCall, *, needs_reason: bool) -> None:
         super().__init__(operation, call.path, call.namespace)
@@ -128,7 +130,7 @@ class Listing(NamedTuple):
 
 
 class Permissions:
-    """The capabilities of the token at some paths."""
+    """The capabilities of the token at some paths. `capabilities` is None if the token may not query them."""
 
     def __init__(self, capabilities: Mapping[str, list[str]] | None) -> None:
         self._capabilities = capabilities
@@ -247,7 +249,7 @@ class ApiClient:
 
     async def subscribe(self, route: str, paths: Sequence[str]) -> Download:
         """Return the server-sent events of some path patterns, from now on."""
-        request = self._request("GET", route, {}, 0)
+        request = self._request("GET", route, query={}, wrap_ttl_seconds=0)
         request.stream = Stream(last_event_id="", paths=tuple(paths))
         events = (await self._send(request, route)).download
         assert events is not None, "this route responds with a stream"
@@ -282,7 +284,8 @@ class ApiClient:
             message = "".join(error.messages)
             if not message.endswith(NEEDS_APPROVAL):
                 raise
-        if call.method == "LIST":  # An approval is for one response, so that response must have all names.
+        # The call is guarded. An approval is for one response, so a list must not be limited to one page.
+        if call.method == "LIST":
             call = msgspec.structs.replace(call, query={})
         guarded = Guarded(request.operation.value, call, needs_reason=NEEDS_REASON in message)
         if call.method in ("GET", "LIST"):
@@ -293,7 +296,7 @@ class ApiClient:
     async def exchange(self, method: str, path: str, query: Mapping[str, str], body: bytes | None) -> tuple[int, bytes]:
         """Return the status and the body that a client would get, also of a rejection."""
         try:
-            request = self._request(method, path, query, 0)
+            request = self._request(method, path, query, wrap_ttl_seconds=0)
             self._add_body(request, body)
             sent = envelope.respond(request, await self._respond(request, path))
         except RequestError as error:
@@ -306,6 +309,7 @@ class ApiClient:
             translate.take_body(request, body)
 
     async def _send(self, request: Request, path: str) -> Reply:
+        """Like `_respond`, but decode the response for a page."""
         try:
             response = await self._respond(request, path)
         except InvalidReference as error:  # Only Vault's clients need the status 500.
@@ -315,6 +319,7 @@ class ApiClient:
         return _reply(request, response)
 
     async def _respond(self, request: Request, path: str) -> Response:
+        """Pass a request to the listener's handler, and return its response or raise its error. `path` is for `Denied`."""
         began_seconds = time.perf_counter()
         try:
             async with asyncio.timeout(self._listener.request_seconds_max):
@@ -350,7 +355,7 @@ class ApiClient:
                 request_id=new_request_id(),
                 remote=self._caller.address,
             )
-        except Redirected:  # a name that somebody has typed must not lead to another record
+        except Redirected:  # The API redirects "a/../b" to "b". A typed name must not lead to another record.
             raise InvalidRequest('a path cannot have an empty segment, "." or ".."') from None
         request.is_masked = self._is_masked
         request.client_certificates = self._caller.certificates
@@ -362,9 +367,10 @@ class ApiClient:
 def _reply(request: Request, response: Response) -> Reply:
     if response.raw is not None or response.download is not None:
         return Reply(raw=response.raw, download=response.download, status=response.status or 200)
+    # An empty response whose warnings are only advice would have no body. The page needs those warnings in the body.
     sent = envelope.respond(request, msgspec.structs.replace(response, has_only_advice=False))
     fields = decode_json(sent.body) if sent.body else {}
-    if response.is_bare:
+    if response.is_bare:  # The body is the data itself, without the envelope.
         return Reply(fields or {}, status=sent.status)
     shown = {name: fields[name] for name in _ENVELOPE_FIELDS if fields.get(name) is not None}
     return Reply(**shown, status=sent.status)

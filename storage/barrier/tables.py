@@ -1,8 +1,10 @@
 """Tables of encrypted rows ordered by time, for work that is due (lease expiry).
 
-A row's storage key is the table's id (16 bytes), the time (8, big endian, nanoseconds since 1970) and a keyed hash of
-the row's ident (16). Only the time is in clear. So the cost of finding due rows depends on their number, not on the size of
-the table.
+A row has a time, a value and an *ident*: bytes that tell it from other rows of that time, such as the id of a lease.
+
+A row's storage key is the table's id (16 bytes), the time (8, big endian, nanoseconds since 1970) and a keyed hash of the
+ident (16). Only the time is in clear, so the keys sort by it. So the cost of finding due rows depends on their number, not on
+the size of the table.
 """
 
 from typing import Final
@@ -15,7 +17,7 @@ _TIME_END: Final = ID_BYTES + 8
 
 
 class OrderedTable:
-    """One table over a view."""
+    """One table in a `View`: the encrypted records as one operation sees them."""
 
     __slots__ = ("_barrier", "_view", "id")
 
@@ -48,10 +50,10 @@ class OrderedTable:
         """Return rows whose time is `until_ns` or earlier, earliest first, as (time, storage key, value).
 
         Args:
-            until_ns: see above.
+            until_ns: the latest time that counts as due.
             limit: how many at most.
             skip: how many rows to skip without decrypting them, so that a corrupt row does not hold up the others.
-            cursor: the storage key to start at.
+            cursor: the storage key to start at; empty for the first row.
 
         Raises:
             Corrupt: a row does not decrypt.
@@ -69,7 +71,10 @@ class OrderedTable:
         return self._barrier.row_key(self.id, time_ns, ident)
 
     def piece(self, cursor: bytes, limit: int) -> tuple[list[tuple[int, bytes]], bytes | None]:
-        """Return some rows as (time, value), from a storage key on, and the cursor for the next call; None at the end.
+        """Return up to `limit` rows as (time, value), whether they are due or not, and the cursor for the next call.
+
+        A cursor is the storage key to start at; empty for the first row. The returned cursor is the lowest key after the last
+        row, which is that row's key with a zero byte appended. It is None if fewer than `limit` rows were left.
 
         Raises:
             Corrupt: a row does not decrypt.

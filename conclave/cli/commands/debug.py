@@ -2,6 +2,9 @@
 
 The data contains no secrets: settings are sanitized, metrics contain no paths, and of requests in progress only the mount is
 kept. Data that the token may not read is left out, and listed in `index.json`.
+
+A *target* is one kind of data that `-target` selects, such as `host`. Each target becomes one file of the *bundle*, the
+archive or directory that the command writes. Its file lists *samples*: the responses to its requests, each with its time.
 """
 
 import io
@@ -33,6 +36,7 @@ _REPEATED: Final[_Paths] = {
     "host": ("sys/host-info",),
     "requests": ("sys/in-flight-req",),
     "server-status": (
+        # With this query, a node that is not active also responds with the status 200, so that its response is kept.
         "sys/health?standbyok=true&sealedcode=200&uninitcode=200&haunhealthycode=200&drsecondarycode=200",
         "sys/seal-status",
         "sys/leader",
@@ -41,6 +45,7 @@ _REPEATED: Final[_Paths] = {
 _METRICS: Final[_Paths] = {"metrics": ("sys/metrics",)}
 TARGETS: Final = (*_ONCE, *_REPEATED, "metrics", "log")
 _FILES: Final = {"server-status": "server_status"}
+"""The targets whose file has another name than the target."""
 
 
 @command(
@@ -74,19 +79,19 @@ def debug(call: Call) -> int:
         raise UsageError(f"Unknown targets: {', '.join(unknown)}; valid targets are {', '.join(TARGETS)}")
     name = call.flags.text("output") or time.strftime("conclave-debug-%Y-%m-%dT%H-%M-%SZ", time.gmtime())
     is_packed = call.flags.boolean("compress")
-    target = Path(f"{name.removesuffix('.tar.gz')}.tar.gz" if is_packed else name)
-    if target.exists():
-        raise CommandError(f"{target} exists; choose another path with -output")
+    output = Path(f"{name.removesuffix('.tar.gz')}.tar.gz" if is_packed else name)
+    if output.exists():
+        raise CommandError(f"{output} exists; choose another path with -output")
     call.warn(f"Collecting {', '.join(targets)} for {call.flags.integer('duration') / NANOSECONDS:g} s ...")
     bundle = _Collector(call, targets).collect()
     try:
         if is_packed:
-            _pack(target, bundle)
+            _write_archive(output, bundle)
         else:
-            _unfold(target, bundle)
+            _write_directory(output, bundle)
     except OSError as error:
-        raise CommandError(f"cannot write {target}: {error.strerror}") from error
-    call.out(f"Success! Bundle written to: {target}")
+        raise CommandError(f"cannot write {output}: {error.strerror}") from error
+    call.out(f"Success! Bundle written to: {output}")
     return EXIT_OK
 
 
@@ -250,9 +255,9 @@ def _moment(seconds: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
 
 
-def _pack(target: Path, files: dict[str, bytes]) -> None:
-    directory = target.name.removesuffix(".tar.gz")
-    descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+def _write_archive(output: Path, files: dict[str, bytes]) -> None:
+    directory = output.name.removesuffix(".tar.gz")
+    descriptor = os.open(output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
         for name, content in sorted(files.items()):
             member = tarfile.TarInfo(f"{directory}/{name}")
@@ -262,7 +267,7 @@ def _pack(target: Path, files: dict[str, bytes]) -> None:
             archive.addfile(member, io.BytesIO(content))
 
 
-def _unfold(target: Path, files: dict[str, bytes]) -> None:
-    target.mkdir(mode=0o700)
+def _write_directory(output: Path, files: dict[str, bytes]) -> None:
+    output.mkdir(mode=0o700)
     for name, content in files.items():
-        (target / name).write_bytes(content)
+        (output / name).write_bytes(content)

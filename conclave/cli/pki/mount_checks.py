@@ -1,5 +1,8 @@
 """Health checks of a mount's settings: audit, headers, tidy and ACME. Each function has the name of its check.
 
+`findings.py` defines the types of a check. `mount.tuning` is the endpoint with the mount's settings, `sys/mounts/PATH/tune`.
+`severity(value, options, "last_run")` compares a value with the options `last_run_warning`, `last_run_critical` and so on.
+
 Source: Vault's page on `pki health-check`; statuses and endpoints measured with a real client.
 """
 
@@ -19,6 +22,7 @@ _PUBLIC_FIELDS: Final = {
     ),
     "audit_non_hmac_response_keys": ("certificate", "issuing_ca", "serial_number", "error", "ca_chain"),
 }  # fmt: skip
+"""The fields that an audit log should show, by the mount's setting that exempts them from hashing."""
 _SECRET_FIELDS: Final = ("private_key", "pem_bundle")
 
 
@@ -50,6 +54,7 @@ def allow_if_modified_since(mount: Mount, _: Options) -> Findings:
 
 
 def _missing_headers(mount: Mount, setting: str, *needed: str) -> str:
+    """Return the advice to add the headers that a setting lacks, with a leading space; empty if it has them all."""
     allowed = {name.lower() for name in mount.read(mount.tuning).get(setting) or []}
     missing = ", ".join(name for name in needed if name.lower() not in allowed)
     return f" Add {missing} to {setting}." if missing else ""

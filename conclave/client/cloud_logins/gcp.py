@@ -1,5 +1,7 @@
 """The login with the identity of a service account or an instance of Google Cloud.
 
+The client proves its identity with a signed token (a JWT). There are two types of login:
+
     gce   the metadata server gives a token that Google has signed
     iam   a service account's own key signs the token; for another account, or without a key, Google's API signs it
 
@@ -44,7 +46,10 @@ class _KeyFile(NamedTuple):
 
 
 class GcpLogin(CloudLogin, frozen=True):
-    """`config` of the method gcp. `jwt_exp` is in minutes; as in Vault, `project` has no effect."""
+    """The agent's `config` block for the method gcp. `conclave login` gets a `_CommandLogin` from `from_pairs` instead.
+
+    `credentials` is the content of a key file. `jwt_exp` is in minutes; as in Vault, `project` has no effect.
+    """
 
     extra: ClassVar[str] = "gcp"
 
@@ -63,10 +68,15 @@ class GcpLogin(CloudLogin, frozen=True):
             seconds = parse_seconds(pairs.get("jwt_exp", "0"))
         except ValueError:
             raise UsageError("jwt_exp must be a duration, such as 10m") from None
-        role, credentials, account = (pairs.get(name, "") for name in ("role", "credentials", "service_account"))
-        return cast(
-            "Self", _CommandLogin("", role, credentials, account, jwt=pairs.get("jwt", ""), lifetime_seconds=seconds)
+        login = _CommandLogin(
+            type="",
+            role=pairs.get("role", ""),
+            credentials=pairs.get("credentials", ""),
+            service_account=pairs.get("service_account", ""),
+            jwt=pairs.get("jwt", ""),
+            lifetime_seconds=seconds,
         )
+        return cast("Self", login)
 
     @override
     def fault(self) -> str:
@@ -81,7 +91,7 @@ class GcpLogin(CloudLogin, frozen=True):
     def _token(self, environment: Mapping[str, str], lifetime_seconds: int) -> str:
         audience = f"http://vault/{self.role}"
         file = None if self.type == "gce" else _key_file(self.credentials, environment)
-        # The login of the command has no type. If it has no key and no account either, the instance logs in.
+        # A `_CommandLogin` has no type. If it has no key and no account either, the instance logs in.
         defaults_to_instance = not self.type and not file and not self.service_account
         if self.type == "gce" or defaults_to_instance:
             return _identity(environment, self.service_account or "default", audience)
@@ -97,9 +107,9 @@ class GcpLogin(CloudLogin, frozen=True):
 
 
 class _CommandLogin(GcpLogin, frozen=True):
-    """The login of the command. It has no type: without a key and a service account, the instance logs in."""
+    """The settings of `conclave login`. They have no type: without a key and a service account, the instance logs in."""
 
-    jwt: str = ""
+    jwt: str = ""  # a token that is already signed; it is sent as it is
     lifetime_seconds: int = 0
 
     @override
@@ -112,7 +122,7 @@ class _CommandLogin(GcpLogin, frozen=True):
 
 
 def _key_file(given: str, environment: Mapping[str, str]) -> _KeyFile | None:
-    """Return the key that is given or in the environment; None if only other default credentials are left."""
+    """Return the service account's key that is given or in the environment; None if there is none."""
     text = given or environment.get("GOOGLE_CREDENTIALS") or environment.get("GOOGLE_CLOUD_KEYFILE_JSON")
     name = "" if text else environment.get("GOOGLE_APPLICATION_CREDENTIALS")
     try:
@@ -122,7 +132,7 @@ def _key_file(given: str, environment: Mapping[str, str]) -> _KeyFile | None:
     except OSError, TextError:
         raise NoIdentity("the file in GOOGLE_APPLICATION_CREDENTIALS cannot be read") from None
     except NotAKey:
-        if name:
+        if name:  # The file has credentials of another type. Google's library finds it as its default credentials.
             return None
         raise NoIdentity(f"{_NO_KEY}; other types can name files, programs and URLs") from None
     except ValueError as error:
@@ -130,7 +140,7 @@ def _key_file(given: str, environment: Mapping[str, str]) -> _KeyFile | None:
 
 
 def _identity(environment: Mapping[str, str], account: str, audience: str) -> str:
-    """Ask the metadata server directly: a proxy would be another instance."""
+    """Return the instance's token from the metadata server. Through a proxy, it would be that of another instance."""
     host = environment.get("GCE_METADATA_HOST") or METADATA_HOST
     query = urlencode({"audience": audience, "format": "full"})
     path = f"/computeMetadata/v1/instance/service-accounts/{quote(account, safe='@')}/identity?{query}"
@@ -152,6 +162,7 @@ def _identity(environment: Mapping[str, str], account: str, audience: str) -> st
 
 
 def _signed_by_google(environment: Mapping[str, str], key: Mapping[str, Any] | None, claims: dict[str, Any]) -> str:
+    """Have Google's API sign the claims as the account `sub`. Authenticate with `key`, or else the default credentials."""
     for name in ("google", "urllib3"):
         logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and responses.
 
@@ -171,9 +182,8 @@ def _signed_by_google(environment: Mapping[str, str], key: Mapping[str, Any] | N
         reply = send(url, "POST", json.dumps({"payload": json.dumps(claims)}), headers)
         token = json.loads(reply.data)["signedJwt"] if reply.status == 200 else None
     except (library.auth.exceptions.GoogleAuthError, KeyError, TypeError, ValueError) as error:
-        raise NoIdentity(
-            f"Google's credentials or API do not work: {type(error).__name__}"
-        ) from None  # may quote a token
+        # Only the error's type is shown, because its message may quote a token.
+        raise NoIdentity(f"Google's credentials or API do not work: {type(error).__name__}") from None
     if not isinstance(token, str):
         raise NoIdentity(
             f"Google responds with {reply.status} and no token for {claims['sub']}; "

@@ -1,7 +1,14 @@
-"""Who wants events, and the settings of the log.
+"""Who wants events, and the settings of the event log. `log.py` defines that log, its *rows* and its *cursors*.
 
-Subscribers say until when they want events, and renew that rarely. A webhook has a hold, which lasts until it is released.
-Writes do not read these records, so a renewal does not conflict with the writes that workers prepare.
+Writes record events only while there is *demand* for them. It has two sources:
+
+* Subscribers want events until some time, which is rarely renewed.
+* Each webhook has a *hold*, which keeps the rows from the webhook's cursor on, until the hold is released.
+
+This module starts the recording. `trimming.py` deletes old rows, and stops the recording when the demand has ended.
+
+An ordinary write reads only the switch `RECORDING_KEY`, and not the demand or the settings. So a renewal does not conflict
+with the writes that workers prepare.
 """
 
 from typing import Final
@@ -73,7 +80,7 @@ def wanted_until_ns(view: StateView) -> int:
 def want_events(view: StateView, until_ns: int) -> None:
     """Record events from this step on, until at least the retention time after `until_ns`.
 
-    After the commit, the log has a head.
+    After the commit, the log has a row, so `EventLog.head` gives a new subscriber a cursor.
     """
     start_recording(view)
     demand = demand_of(view)
@@ -86,7 +93,7 @@ def hold_events(view: StateView, holder: str, cursor: Cursor | None) -> None:
 
     Args:
         view: of the holder's namespace. The hold ends with that namespace.
-        holder: a name that is unique in the namespace.
+        holder: a name that is unique in the namespace: the id of a webhook.
         cursor: None keeps the whole log; see `EventLog.first`.
 
     Raises:
@@ -94,7 +101,8 @@ def hold_events(view: StateView, holder: str, cursor: Cursor | None) -> None:
     """
     start_recording(view)
     demand = demand_of(view)
-    holds = demand.holds | {(view.namespace.id, holder): 0 if cursor is None else cursor.time_ns}
+    oldest_kept_ns = 0 if cursor is None else cursor.time_ns
+    holds = demand.holds | {(view.namespace.id, holder): oldest_kept_ns}
     if len(holds) > HOLDS_MAX:
         raise InvalidRequest(f"a cluster has at most {HOLDS_MAX} webhooks")
     if holds != demand.holds:
@@ -102,16 +110,19 @@ def hold_events(view: StateView, holder: str, cursor: Cursor | None) -> None:
 
 
 def release_holds(view: StateView, holders: set[tuple[str, str]]) -> None:
-    """End holds of any namespace."""
+    """End holds of any namespace. Each of `holders` is a namespace's id and a holder's name."""
     demand = demand_of(view)
     holds = {holder: time_ns for holder, time_ns in demand.holds.items() if holder not in holders}
     if holds != demand.holds:
-        _store(view, Demand(max(demand.until_ns, view.now_ns), holds))
+        # The demand has lasted until now, so the recording continues for the retention time after the last hold.
+        _store(view, Demand(until_ns=max(demand.until_ns, view.now_ns), holds=holds))
 
 
 def start_recording(view: StateView) -> None:
     """Record events from this step on, and give an empty log its first row. Without demand, the leader stops it again."""
     transaction = view.transaction
+    # The log can be empty while recording is on, because a restore drops all rows. If this step has events already, those
+    # become the first row. The switch has no content: only its presence counts.
     if not is_recording(view) or (EventLog(view).first() is None and not transaction.events):
         transaction.put(RECORDING_KEY, view.barrier.encrypt_record(RECORDING_KEY, b""))
         transaction.add_event(START)

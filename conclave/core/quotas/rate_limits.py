@@ -3,6 +3,10 @@
 All nodes have the same limits. Each node counts the requests of its own clients in memory, so limits cause no writes. Only
 the narrowest limit applies (`scopes.py`).
 
+The main process's `RateLimiter` follows the stored limits (`load`, `load_changed`). A worker's limiter follows that of the
+main process (`changes_since`, `apply`). For that, a limiter counts its changes in `revision`, which has nothing to do with
+the `revision` of a single `RateLimit`.
+
 Source: Vault's API page "sys/quotas/rate-limit"; messages and the window (the whole rate at once, then again after the
 interval) recorded from a real server.
 """
@@ -42,7 +46,7 @@ class RateLimit(Struct, array_like=True, frozen=True):
     block_interval_seconds: int = 0  # how long an address is rejected after exceeding it
     role: str = ""
     inheritable: bool | None = None
-    revision: int = 0  # differs after each write, so that its count starts again
+    revision: int = 0  # differs after each write, so that even a write of the same values starts new windows
     group_by: str = ""  # as written: "ip", or empty
 
 
@@ -61,7 +65,7 @@ class RateLimitTable(QuotaTable[RateLimit]):
 
 
 class LimitChanges(Struct, frozen=True):
-    """What a worker's limiter needs to reach a revision of its node's."""
+    """The changes that bring a worker's limiter up to a revision of the main process's limiter."""
 
     revision: int
     limits: Mapping[str, RateLimit | None]  # by name; None: removed
@@ -94,11 +98,11 @@ class RateLimiter:
     def __init__(self) -> None:
         self._scopes: Scopes[RateLimit] = Scopes()
         self._limits: dict[str, RateLimit] = {}
-        self._names: dict[bytes, str] = {}  # by storage key, because the feed does not name a deleted record
-        self._recent: deque[str] = deque(maxlen=RECENT_CHANGES_MAX)  # the newest first
+        self._names: dict[bytes, str] = {}  # by storage key, which is all that `load_changed` learns of a deleted limit
+        self._recent: deque[str] = deque(maxlen=RECENT_CHANGES_MAX)  # each revision's changed name, the newest first
         self.revision = 0
         self.has_limits = False
-        self._windows: OrderedDict[tuple[str, str], _Window] = OrderedDict()
+        self._windows: OrderedDict[tuple[str, str], _Window] = OrderedDict()  # by the limit's name and the address
         self.configure(QuotaSettings())
 
     @property
@@ -122,7 +126,7 @@ class RateLimiter:
 
     def use(self, limits: Collection[RateLimit]) -> None:
         """Use these limits from now on; unchanged ones keep their counts."""
-        self.apply(LimitChanges(0, {limit.name: limit for limit in limits}, is_complete=True))
+        self.apply(LimitChanges(revision=0, limits={limit.name: limit for limit in limits}, is_complete=True))
 
     def changes_since(self, revision: int | None) -> LimitChanges:
         """Return the changes after an earlier `revision`; all limits for None."""
@@ -175,10 +179,14 @@ class RateLimiter:
             return headers
         text = f'request path "{request.path}": rate limit quota exceeded'
         end_ns = max(window.blocked_until_ns, window.start_ns + limit.interval_seconds * NANOSECONDS)
-        raise TooManyRequests(text, headers=headers and {**headers, "Retry-After": _seconds(end_ns - now_ns)})
+        if self.settings.has_response_headers:
+            headers = {**headers, "Retry-After": _seconds(end_ns - now_ns)}
+        raise TooManyRequests(text, headers=headers)
 
     def limit_of(self, request: Request, role: str, mount: str = "") -> RateLimit | None:
         """Return the limit that applies to a request, if there is one. `mount` is the path of its mount."""
+        # If a route has several spellings, `path` is normalised, and `typed_path` is the client's spelling. Otherwise
+        # `typed_path` is empty. An exemption may name either spelling.
         for path in (request.path, request.typed_path) if request.typed_path else (request.path,):
             if path in self._exempt or request.namespace + path in self._absolute_exempt:
                 return None
@@ -187,16 +195,16 @@ class RateLimiter:
         is_normalised = bool(request.typed_path)
         if not (request.operation.is_listing or request.typed_path.endswith("/")):
             return find(request.path, role, namespace, is_normalised=is_normalised, mount=mount)
-        name = request.path.rstrip("/")  # The request is the same with and without a slash.
+        # This request is the same with and without a last slash. So look up both paths, and take the narrower limit.
+        name = request.path.rstrip("/")
         found = (find(each, role, namespace, is_normalised=is_normalised, mount=mount) for each in (name, name + "/"))
         return max(filter(None, found), key=lambda limit: len(limit.path), default=None)
 
     def _window(self, limit: RateLimit, address: str, now_ns: int) -> _Window:
         key = (limit.name, address)
         window = self._windows.get(key)
-        if (
-            window is None or window.limit is not limit or now_ns < window.start_ns - NANOSECONDS
-        ):  # the time was set back
+        # A window is replaced if its limit was written again, or if the time was set back by more than a second.
+        if window is None or window.limit is not limit or now_ns < window.start_ns - NANOSECONDS:
             window = self._windows[key] = _Window(limit, now_ns)
             if len(self._windows) > ADDRESSES_MAX:
                 self._windows.popitem(last=False)

@@ -1,4 +1,9 @@
-"""A cluster's role in replication. `core/node/role_gate.py` enforces it.
+"""A cluster's role in replication for disaster recovery (DR). `core/node/role_gate.py` enforces it.
+
+A *primary* serves clients, and copies its writes to an *archive*, a continuous backup, in numbered *segments*. A *secondary*
+replays that archive, and serves no secrets. A *demotion* makes a primary a secondary, and a *promotion* does the reverse.
+
+Each cluster has its own role, so the records here are not replicated. They have fixed storage keys (`local_records.py`).
 
 Source: Vault's API page "/sys/replication/dr".
 """
@@ -13,6 +18,7 @@ from conclave.core.state.view import StateView
 
 ROLE_KEY: Final = replication_key("role")
 OPERATION_TOKENS_KEY: Final = replication_key("operation tokens")
+"""The hashes of the *operation tokens*: root tokens for the paths of one secondary (`core/tokens/operation_tokens.py`)."""
 
 PATH_DISABLED: Final = "path disabled in replication DR secondary mode"
 """Vault's words, by which clients recognize a secondary. The request has had no effect."""
@@ -57,6 +63,6 @@ def read_role(view: StateView) -> Role:
 
 def store_role(view: StateView, role: Role) -> None:
     """Change the role. Operation tokens end when the cluster ceases to be a secondary."""
-    store_fixed(view, ROLE_KEY, None if role.mode is Mode.DISABLED else role)
+    store_fixed(view, ROLE_KEY, None if role.mode is Mode.DISABLED else role)  # None deletes a record.
     if not role.is_secondary:
         store_fixed(view, OPERATION_TOKENS_KEY, None)

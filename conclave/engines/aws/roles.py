@@ -1,4 +1,11 @@
-"""Roles: which type of credentials a client gets, and with which rights."""
+"""Roles: which type of credentials a client gets, and with which rights.
+
+The type `iam_user` creates a user in IAM. The other three types give a *session*: temporary credentials from AWS's Security
+Token Service (STS). Clients request credentials at `creds/NAME` or `sts/NAME`.
+
+A *legacy* role is written with one of the deprecated fields `policy` and `arn`, and without a type. The value of that field,
+a policy document or an ARN, determines the whole role (`legacy_role`).
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -46,7 +53,7 @@ _USED_BY: Final = {
     "iam_groups": (IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN),
     "mfa_serial_number": (SESSION_TOKEN,),
 }
-"""Vault accepts these fields for other types, too."""
+"""The credential types on which each field has an effect. Vault accepts it for other types, too, so a write only warns."""
 
 
 class Role(Struct, frozen=True, array_like=True):
@@ -81,7 +88,10 @@ _SETTINGS: Final = Role.__struct_fields__[2:]
 
 
 def _legacy_values(field: str, given: Mapping[str, Any]) -> list[str]:
-    """Return the value that `policy` or `arn` gives a field."""
+    """Return the value that a request's `policy` or `arn` gives a field, as a list of one; empty if it gives none.
+
+    With `implied_by`, a policy's rule for the parameter `role_arns` also judges the ARN of a role that is sent as `arn`.
+    """
     text = clean_value(str(given.get("policy") or given.get("arn") or ""))
     if not text:
         return []
@@ -165,7 +175,9 @@ class RoleOperations(Engine):
         _check_size(role)
         for field, types in _USED_BY.items():
             if getattr(role, field) and role.types[0] not in types:
-                tell = ctx.advise if field == "iam_tags" else ctx.warn  # The other fields look like restrictions.
+                # `advise` keeps the status 204, and puts the text into a header. The other fields look like restrictions,
+                # so they get a full warning.
+                tell = ctx.advise if field == "iam_tags" else ctx.warn
                 tell(f"{field} has no effect on the credential type {role.types[0]}")
         ctx.storage.put(ROLES.path(name), role)
         return Response()
@@ -186,6 +198,7 @@ def credential_type(role: Role, *, is_sts: bool) -> str:
     Raises:
         InvalidRequest: a legacy role does not serve this path.
     """
+    # Only a legacy role with a policy document has two types: the user's, and then the session's.
     kind = role.types[-1 if is_sts else 0]
     needs_sts_path = kind != IAM_USER
     if role.is_legacy and is_sts != needs_sts_path:
@@ -197,7 +210,10 @@ def credential_type(role: Role, *, is_sts: bool) -> str:
 
 
 def as_written(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that write a role. A read does not show that it is a legacy role, which permits less."""
+    """Return the fields of a write that recovers a role; `shown` is the data of its read.
+
+    A read does not show that a role is a legacy role, which permits less. So such a role is written with `policy` or `arn`.
+    """
     role = or_not_found(ROLES.get(ctx, name))
     if not role.is_legacy:
         return shown
@@ -247,6 +263,7 @@ def _compact(document: str) -> str:
 
 
 def _kind_of(arn: str) -> str:
+    """Return "policy" or "role" for the ARN of such an object in IAM; otherwise ""."""
     found = _IAM_ARN.fullmatch(arn) if len(arn) <= TEXT_CHARACTERS_MAX else None
     return found[1] if found else ""
 

@@ -1,7 +1,8 @@
 """Generated values: the metadata's `generate` maps keys to password policies, and a rotation gives them new values.
 
-* With a `rotation_period`, a secret has one task. The period counts from the last rotation of all its keys, or from when
-  `generate` was set, so other writes do not postpone it. A version that would expire before that is rotated earlier.
+* With a `rotation_period`, a secret has one scheduled task, for its next rotation. The period counts from the last rotation
+  of all its keys, or from when `generate` was set, so other writes do not postpone it. If `delete_version_after` would delete
+  the newest version before the period ends, the secret is rotated earlier.
 * A deleted secret is never rotated. Its task ends, and the next write or undelete schedules it again.
 * A rotation is a write: it emits the same event, and `Kv.included_write` applies the rules of `data/` to it.
 
@@ -36,9 +37,10 @@ KEYS_MAX: Final = 32
 NAME_CHARACTERS_MAX: Final = 256
 """Limit of a generated key, and of the name of its policy."""
 PAUSE_SECONDS_MAX: Final = 600
-"""An overdue rotation waits this long, or one period, after an undelete, so that a wrong one can be undone first.
+"""The *pause* of a secret is this long, or one rotation period if that is shorter. It has two uses:
 
-A version that expires before its period ends is rotated as long before its expiry.
+* After an undelete, an overdue rotation waits for the pause, so that a mistaken undelete can be undone first.
+* A version that expires before its period ends is rotated one pause before its expiry.
 """
 ENOUGH_BITS: Final = 80
 """A password policy may be weakened down to this. Its author must not be able to make a secret guessable."""
@@ -79,7 +81,8 @@ def rotate(ctx: MountContext, path: str, secret: Secret, chosen: Collection[str]
     keys = keys_of(secret, chosen)
     if not upkeep.generate:
         raise InvalidRequest("this secret has no generated keys; set `generate` in its metadata first")
-    if keys.keys() < set(chosen):
+    has_unknown_key = keys.keys() < set(chosen)  # `keys` has only those chosen keys that are generated.
+    if has_unknown_key:
         raise InvalidRequest("keys has a key that is not in the secret's `generate`")
     if secret.is_deleted(ctx.now_ns):
         raise InvalidRequest("the newest version is deleted or destroyed; undelete it, or write a new one first")
@@ -120,10 +123,11 @@ async def run(ctx: MountContext, path: str) -> None:
     def rotate_if_due(step: MountContext) -> None:
         if (step.planned(TASKS + path) or 0) > step.now_ns:  # A request has just moved the task.
             return
-        secret = load(step, path) or Secret(0, 0)
+        # A missing secret counts as one without a rotation, so `plan` cancels its task.
+        secret = load(step, path) or Secret(created_ns=0, updated_ns=0)
         if secret.is_deleted(step.now_ns):
             step.unschedule(TASKS + path)
-            if _expiry_ns(secret):
+            if _expiry_ns(secret):  # No client has deleted it: it has expired before it could be rotated.
                 step.emit(_FAILED, f"data/{path}")
         elif 0 < next_ns(step, secret) <= step.now_ns:
             rotate(step, path, secret)
@@ -166,7 +170,7 @@ def plan(ctx: MountContext, path: str, secret: Secret) -> None:
 
 
 def resume(ctx: MountContext, path: str, secret: Secret) -> None:
-    """Schedule the rotation of a secret whose task has ended."""
+    """Schedule the rotation again after a write or an undelete, if the task has ended while the secret was deleted."""
     upkeep = secret.upkeep
     if upkeep is not None and upkeep.due_ns and ctx.planned(TASKS + path) is None:
         ctx.schedule(TASKS + path, max(ctx.from_wall(upkeep.due_ns), ctx.now_ns + _pause_ns(upkeep)))
@@ -202,7 +206,9 @@ def is_changed(before: Upkeep, after: Upkeep) -> bool:
 
 
 def apply(ctx: MountContext, path: str, before: Secret, after: Secret) -> Secret:
-    """Check and complete new metadata, and move the task. Unchanged settings pass, so that other clients can still write.
+    """Check and complete new metadata, and move the task.
+
+    Only the changed settings are checked. So a client can write other metadata even if an old setting has become invalid.
 
     Somebody who may edit a password policy could weaken it, and then guess the next value. So the strength of a policy is
     recorded in `bits_min` when the secret first uses it, up to `ENOUGH_BITS`. `rotate` rejects a policy that has fallen

@@ -1,7 +1,8 @@
-"""What `sys/reports` knows of both versions of the engine, and the owner and deadlines in the metadata of version 2.
+"""Describes kv secrets to `sys/reports`, and handles the metadata that reports use: a secret's owner and deadlines.
 
-These are fields of their own, because Vault's clients replace all of `custom_metadata`. Responses have them only if they are
-set, and a write without them keeps them.
+That metadata exists only in version 2 of the engine, and is stored in the secret's *upkeep* (`records.Upkeep`). `owner`,
+`expire_time` and `rotation_period` are fields of their own, because Vault's clients replace all of `custom_metadata`.
+Responses have them only if they are set, and a write without them keeps them.
 """
 
 from collections.abc import Mapping
@@ -39,6 +40,7 @@ _decode_secret = msgspec.msgpack.Decoder(Secret).decode
 
 
 def _facts(record: bytes) -> Facts:
+    """Return what a report needs from the stored metadata of a secret. A time of 0 means none."""
     secret = _decode_secret(record)
     upkeep = secret.upkeep or NO_UPKEEP
     current = secret.versions.get(secret.current_version)
@@ -63,6 +65,7 @@ def _facts(record: bytes) -> Facts:
     )
 
 
+# Where reports find the secrets of version 1 and of version 2, and which permissions reveal them: the same as for a search.
 UNVERSIONED_ONLY: Final = Stored(search.UNVERSIONED_ONLY.directories, search.UNVERSIONED_ONLY.disclosures)
 VERSIONED: Final = Stored(search.VERSIONED.directories, search.VERSIONED.disclosures, describe=_facts)
 

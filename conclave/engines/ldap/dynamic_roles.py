@@ -1,10 +1,12 @@
 """Dynamic roles: entries that are created for a lease, and deleted with it.
 
-A role has three LDIF templates: one creates the entries, one deletes them, and one rolls back after a failure. If an
-entry is already gone, that is a success. An entry that cannot be deleted loses its password.
+A role has three LDIF templates, each of which gives a list of changes. The *creation* adds the entries, the *deletion*
+removes them, and the *rollback* runs after a failed creation. If an entry is already gone, its deletion is a success. An
+entry that cannot be deleted loses its password.
 
-The role's current deletion applies. The first one is kept with the lease, for when the role is gone, or has changed so
-that it no longer finds the entries. `ownership.py` keeps both from removing what a lease has not created.
+A revocation applies the role's current deletion. The lease also keeps the deletion from the time of its creation, in case the
+role is gone, or has changed so that it no longer finds the entries. `ownership.py` keeps both deletions from removing what a
+lease has not created.
 
 A creation can stop halfway, for example at a failover. So it keeps an *undoing* in storage: the part of the rollback and
 the deletion that concerns the changes so far. A change is *unchecked* if no search could prove that its entry or value was
@@ -66,9 +68,9 @@ from conclave.sdk.root_credentials.own_account import own_account_error
 NAME_TEMPLATE: Final = "v_{{.DisplayName}}_{{.RoleName}}_{{random 10}}_{{unix_time}}"
 PASSWORD_TRIES_MAX: Final = 100
 GONE: Final[Mapping[str, frozenset[int]]] = {
-    "add": frozenset({68}),
-    "delete": frozenset({32}),
-    "modify": frozenset({16, 20, 32}),
+    "add": frozenset({68}),  # entryAlreadyExists
+    "delete": frozenset({32}),  # noSuchObject
+    "modify": frozenset({16, 20, 32}),  # noSuchAttribute, attributeOrValueExists, noSuchObject
     "rename": frozenset({32}),
 }
 """By kind of change, the result codes (RFC 4511, appendix A) that say that an earlier attempt has done it."""
@@ -135,7 +137,7 @@ class TemplateData(Struct, frozen=True, array_like=True):
     role: str
     issued_ns: int
     expires_ns: int
-    seed: bytes
+    seed: bytes  # random; it determines the random letters in the templates, and the path of the undoing
     escapes_names: bool = True  # Vault does not escape them in DNs
 
     def changes(self, template: str) -> list[EntryChange]:
@@ -145,9 +147,11 @@ class TemplateData(Struct, frozen=True, array_like=True):
             InvalidRequest: the template is invalid, or produces no LDIF.
         """
         names = (self.username, self.display_name, self.role)
-        text = self._text(template, str)
+        # A name such as "a,b" must be escaped in a DN, but not in other values. So the template is filled twice, and the
+        # parser takes the DNs from `escaped`.
+        text = self._text(template, escape=str)
         needs_escapes = self.escapes_names and any(dn_value(each) != each for each in names)
-        escaped = self._text(template, dn_value) if needs_escapes else text
+        escaped = self._text(template, escape=dn_value) if needs_escapes else text
         try:
             return parse_ldif(text, escaped)
         except LdifError as error:
@@ -164,7 +168,7 @@ class TemplateData(Struct, frozen=True, array_like=True):
             "ExpirationTime": rfc3339(self.expires_ns // NANOSECONDS * NANOSECONDS),
             "ExpirationTimeSeconds": self.expires_ns // NANOSECONDS,
         }
-        if not self.password:  # A lease does not keep it, and an empty text must not take its place.
+        if not self.password:  # A lease does not keep the password, and an empty text must not take its place.
             del fields["Password"]
         numbers = count()
 
@@ -179,9 +183,9 @@ class DynamicLease(Struct, frozen=True, array_like=True, tag="made"):
     """The data of a lease. New fields come last, with defaults.
 
     Attributes:
-        deletion: by the role's LDIF when the entries were created.
-        deletion_hash: of that LDIF.
-        subject: without the password, for a later LDIF; None in the leases of older programs.
+        deletion: the changes that the role's `deletion_ldif` gave when the entries were created.
+        deletion_hash: of that template; it shows whether the role's template has changed since.
+        subject: the values for filling a changed template, without the password; None in the leases of older programs.
     """
 
     role: str
@@ -255,10 +259,11 @@ class DynamicRoleOperations(Engine):
                 raise DirectoryRejection(f"failed to create user: {rejection}", rejection.code) from None
 
         def respond(step: MountContext) -> Response:
-            """This runs before the next holder of the lock, because nothing is awaited in between."""
+            # The lock is released by now. But nothing is awaited in between, so this runs before another request gets it.
             step.storage.delete(undo_path(subject.seed))
+            # Claim the entries and values that the creation has added and that the deletion will remove.
             for path in sorted(owned & owner_paths(deletion, "delete")):
-                step.storage.put(path, Claim(lease.lease_id, step.now_ns))
+                step.storage.put(path, Claim(lease_id=lease.lease_id, issued_ns=step.now_ns))
             data = {"distinguished_names": names, "password": subject.password, "username": subject.username}
             return Response(data, lease=lease)
 
@@ -322,7 +327,12 @@ async def _undo(
 async def _store_undoing(ctx: MountContext, role: Role, subject: TemplateData, sent: list[EntryChange]) -> Claim:
     """Store what the lease's revocation has to undo if the request ends after these changes."""
     rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
-    undoing = Claim("", ctx.now_ns, limited_to(sent, subject.changes(role.deletion_ldif)), limited_to(sent, rollback))
+    undoing = Claim(
+        lease_id="",
+        issued_ns=ctx.now_ns,
+        deletion=limited_to(sent, subject.changes(role.deletion_ldif)),
+        rollback=limited_to(sent, rollback),
+    )
     await ctx.atomically(lambda step: step.storage.put(undo_path(subject.seed), undoing))
     return undoing
 
@@ -403,7 +413,7 @@ async def _delete_entries(
     async with engine_session(ctx, unknown_password) as session:
         await _apply_all(session, rollback, spared)
         by_role = await _apply_all(session, current, spared)
-        if current and by_role.done == by_role.tried:
+        if current and by_role.done == by_role.tried:  # The role's deletion has found and removed everything.
             return
         by_lease = await _apply_all(session, deletion, spared)
         for change, _ in (*by_role.failures, *by_lease.failures):
@@ -435,7 +445,7 @@ class _Failure(NamedTuple):
 
 
 class _Applied(NamedTuple):
-    """How many changes were tried and done, and those that the directory has rejected. The others were done before."""
+    """The result of `_apply_all`. A tried change that is neither done nor a failure has found nothing to do (`GONE`)."""
 
     tried: int
     done: int
@@ -459,6 +469,7 @@ async def _apply_all(session: Session, changes: Iterable[EntryChange], spared: C
 
 
 def _subject(ctx: Context, role: Role, name: str, password: str) -> TemplateData:
+    """Return the values for a new user of the role `name`. The expiry is an estimate until the lease has begun."""
     display_name = ctx.token.display_name if ctx.token else ""
     fields = {"DisplayName": display_name, "RoleName": name}
     username = account_text(role.username_template or NAME_TEMPLATE, fields, ctx.wall_ns, ctx.random)
@@ -466,7 +477,15 @@ def _subject(ctx: Context, role: Role, name: str, password: str) -> TemplateData
         raise InvalidRequest("failed to generate username: the name is empty, or has characters that cannot be printed")
     seconds = min(role.default_ttl or ctx.mount.default_lease_ttl_seconds, ctx.mount.max_lease_ttl_seconds)
     expires_ns = ctx.wall_ns + seconds * NANOSECONDS
-    return TemplateData(username, password, display_name, name, ctx.wall_ns, expires_ns, ctx.random(32))
+    return TemplateData(
+        username=username,
+        password=password,
+        display_name=display_name,
+        role=name,
+        issued_ns=ctx.wall_ns,
+        expires_ns=expires_ns,
+        seed=ctx.random(32),
+    )
 
 
 def _writable_password(ctx: MountContext, config: Config, role: Role) -> str:
@@ -486,7 +505,7 @@ def check_role(ctx: Context, role: Role) -> None:
         if not getattr(role, field):
             raise failure(f"missing {field}")
     try:
-        subject = _subject(ctx, role, "role", "password")
+        subject = _subject(ctx, role, name="role", password="password")  # noqa: S106  # a sample for the templates
     except RequestError as error:
         raise failure(f"invalid username_template: {error}") from None
     for field in ("creation_ldif", "deletion_ldif", "rollback_ldif"):

@@ -1,4 +1,11 @@
-"""The issuers, roles and one-time passwords of an ssh mount. Vault has one key pair; OpenBao has several issuers."""
+"""Imports the issuers, roles and one-time passwords of an ssh mount from a snapshot of Vault or OpenBao.
+
+`ctx.source` has the mount's records in that snapshot. Each `ctx.item` block imports one object. If the block fails, its
+writes are undone, the import's report names the object, and the import continues after the block.
+
+Vault has one key pair, in `config/ca_private_key` and `config/ca_public_key`. OpenBao has several issuers, in
+`config/issuer/`.
+"""
 
 import hashlib
 from typing import Final, override
@@ -45,7 +52,10 @@ class SshImporter(Importer):
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
-        """Also store the password if it is unused: only its lease has it in clear."""
+        """Import the lease of a one-time password, and also the password if it is still unused.
+
+        The source stores an unused password under its salted hash. Only the lease has the text, which `password_path` needs.
+        """
         text = Record(lease.internal_data).text("otp")
         salted = hashlib.sha256((ctx.source.get("salt") or b"") + text.encode()).hexdigest()
         if unused := ctx.source.record(f"otp/{salted}"):
@@ -55,7 +65,7 @@ class SshImporter(Importer):
 
 
 def _import_issuers(ctx: ImportContext) -> None:
-    default_id = ""
+    default_id = ""  # This stays if the following block fails.
     with ctx.item("config/issuers"):
         default_id = (ctx.source.record("config/issuers") or Record({})).text("default")
     for issuer_id, record in ctx.source.records("config/issuer/"):
@@ -64,10 +74,13 @@ def _import_issuers(ctx: ImportContext) -> None:
             pair = record.text("private_key"), record.text("public_key")
             _import_issuer(ctx, issuer_id, record.text("name"), pair, is_default=issuer_id == default_id)
     private, public = (ctx.source.record(f"config/ca_{part}_key") for part in ("private", "public"))
-    # OpenBao keeps Vault's records after it has made an issuer of them, also when that issuer is deleted.
+    # OpenBao keeps Vault's key pair after it has made an issuer of it, also when that issuer is deleted. So the pair is
+    # imported only if there is no log of such a migration.
     if private and public and ctx.source.get("config/migrationLog") is None:
         with ctx.item("config/ca", "ssh_issuers", private, public):
-            _import_issuer(ctx, new_uuid(ctx.random), "", (private.text("key"), public.text("key")), is_default=True)
+            issuer_id = new_uuid(ctx.random)
+            pair = private.text("key"), public.text("key")
+            _import_issuer(ctx, issuer_id, name="", pair=pair, is_default=True)
 
 
 def _import_issuer(ctx: ImportContext, issuer_id: str, name: str, pair: tuple[str, str], *, is_default: bool) -> None:
@@ -84,6 +97,7 @@ def _import_issuer(ctx: ImportContext, issuer_id: str, name: str, pair: tuple[st
 
 
 def _role(ctx: ImportContext, record: Record) -> Role:
+    """Convert a role of the source. Most of its fields have the names of `WriteRole`, so they are checked like a write."""
     fields = record.take(*WriteRole.__struct_fields__)
     version = record.integer("role_version")
     for name in ("ttl", "max_ttl"):
@@ -93,11 +107,12 @@ def _role(ctx: ImportContext, record: Record) -> Role:
     uses_templates = any(value for name, value in fields.items() if name.endswith("_template"))
     if uses_templates:
         fields.setdefault("allow_commas_in_identity_templates", True)  # a source without the field allows them
+    # The source stores this duration in nanoseconds. A role of an older version gets the default.
     fields.pop("not_before_duration", None)
     if version >= _BACKDATING_VERSION:
         fields["not_before_duration"] = record.seconds("not_before_duration")
     if version < _SHA2_VERSION and not fields.get("algorithm_signer"):
         issuer = issuers_of(ctx).find(DEFAULT)
         has_rsa_issuer = issuer is not None and issuer.public_line.startswith("ssh-rsa")
-        fields["algorithm_signer"] = "ssh-rsa" if has_rsa_issuer else DEFAULT
+        fields["algorithm_signer"] = "ssh-rsa" if has_rsa_issuer else DEFAULT  # "ssh-rsa" signs with SHA-1.
     return checked_role(Role(**structs.asdict(convert_fields(WriteRole, fields))))

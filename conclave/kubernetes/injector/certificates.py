@@ -1,8 +1,13 @@
-"""The webhook's automatic certificate.
+"""The automatic TLS certificate of the injector's webhook.
 
-It is self-signed, and is served only after the webhook's `caBundle` has it. A replica adds its certificate to the bundle and
-keeps the others, so old and new pods are both trusted during a rollout. Replicas can share one certificate in a Secret. They
-need no leader for that: each write is conditional on the version that was read, and the loser reads again.
+The Kubernetes API server trusts a webhook by the `caBundle` in its MutatingWebhookConfiguration, which the setting `tls_auto`
+names. The certificate is self-signed, and is served only after that bundle has it. A replica of the injector adds its
+certificate to the bundle and keeps the others, so old and new pods are both trusted during a rollout.
+
+With the setting `use_leader_elector`, replicas share one certificate in a Secret. Despite that name, they elect no leader:
+each write is conditional on the version that was read, and the loser reads again.
+
+A *pair* is a certificate and its private key in PEM form, under the keys "cert" and "key", as in the data of that Secret.
 """
 
 import datetime as dt
@@ -28,6 +33,7 @@ log = logging.getLogger(__name__)
 VALIDITY: Final = dt.timedelta(days=90)
 RENEW_BEFORE: Final = dt.timedelta(days=30)
 SKEW: Final = dt.timedelta(hours=1)
+"""A new certificate is backdated by this much, in case the API server's clock is behind."""
 BUNDLE_CERTIFICATES_MAX: Final = 16
 """Enough for a rollout of eight replicas that share no Secret."""
 WEBHOOKS_PATH: Final = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations"
@@ -65,7 +71,7 @@ class AutomaticCertificate:
         elif not _is_usable(self._pair, self._settings.hosts, now):
             self._pair = new_pair(self._settings.hosts, now)
         await self._publish(self._pair["cert"], now)
-        return TlsFiles(self._pair["cert"].decode(), self._pair["key"].decode(), "")
+        return TlsFiles(certificates=self._pair["cert"].decode(), key=self._pair["key"].decode(), client_authorities="")
 
     async def _shared(self, now: dt.datetime) -> dict[str, bytes]:
         path = object_path(self._settings.namespace, "secrets", self._settings.tls_secret)
@@ -123,4 +129,6 @@ def _pruned(bundle: bytes, now: dt.datetime) -> bytes:
         valid = [each for each in x509.load_pem_x509_certificates(bundle) if now < each.not_valid_after_utc]
     except ValueError:
         return b""
-    return b"".join(each.public_bytes(Encoding.PEM) for each in valid[1 - BUNDLE_CERTIFICATES_MAX :])
+    kept_count = BUNDLE_CERTIFICATES_MAX - 1
+    newest = valid[-kept_count:]  # `_publish` appends each new certificate.
+    return b"".join(each.public_bytes(Encoding.PEM) for each in newest)

@@ -1,7 +1,13 @@
-"""An e-mail address that the provider calls unverified is neither a user's name nor a bound claim. Pure.
+"""Rejects a login that relies on an e-mail address that the identity provider calls unverified. Pure.
 
-Many providers let users type any address. A missing `email_verified` passes, because providers that manage the addresses
-themselves leave it out. Source: OpenID Connect Core 1.0, sections 5.1 and 5.7.
+Many providers let users type any address, also that of somebody else. So an unverified address must not become a user's
+name or group, or match a *bound claim*, a claim whose value a role prescribes. A missing `email_verified` passes, because
+providers that manage the addresses themselves leave it out.
+
+The check applies only if a role's `allows_unverified_email` is False. An older or imported role has None, which counts as
+True.
+
+Source: OpenID Connect Core 1.0, sections 5.1 and 5.7.
 """
 
 from typing import Final
@@ -31,7 +37,9 @@ def accepts_unverified(role: Role) -> bool:
 def check_verified(role: Role, claims: Claims, user: str) -> None:
     """Raise `InvalidRequest` if a login relies on an unverified address.
 
-    A claim of any name may repeat the address, so it is also looked for in the user's name, the bound claims and the groups.
+    First, each of the role's `address_claims` is checked by its own flag, such as `/user/email_verified`. But a claim of any
+    other name may repeat the address in `email`. So if that address is unverified, it is also looked for in the user's name,
+    the bound claims and the groups.
     """
     if role.allows_unverified_email is not False:
         return

@@ -9,7 +9,8 @@
 Its calls block, so they run in threads (`MountContext.call`). Rules it enforces:
 
 * Everything within `connected` ends by the request's deadline, and nothing is sent after that.
-* Addresses are tried in their order until one responds. Of several passwords, the first that the directory accepts counts.
+* Addresses are tried in their order until one responds. The settings can have several passwords, as during a rotation. The
+  first that the directory accepts counts.
 * Certificates are checked, against the given authorities or the system's. If StartTLS fails, nothing is sent.
 * Referrals are not followed: credentials would go to an address that nobody configured.
 * Names are escaped where they become part of a DN (`dn_value`) or a filter (`filter_value`).
@@ -134,8 +135,8 @@ class DirectoryRejection(Exception):
     """The directory has rejected a request.
 
     Attributes:
-        code: the result code (RFC 4511, appendix A).
-        is_login: whether it does not accept the user and password of the settings.
+        code: the result code (RFC 4511, appendix A); 0 if this client or its library has found the fault itself.
+        is_login: whether the rejected request is the bind with the user and password of the settings.
     """
 
     def __init__(self, text: str, code: int, *, is_login: bool = False) -> None:
@@ -170,7 +171,7 @@ class EntryChange(Struct, frozen=True, array_like=True):
         kind: "rename" also moves an entry.
         dn: of the entry.
         changes: of its attributes; for "add" their initial values.
-        new_name: the first part of its new DN.
+        new_name: the first part of its new DN. This and the following fields are only for "rename".
         keeps_old_name: whether the old name stays as a value.
         new_parent: where it is moved; empty: it stays below its parent.
     """
@@ -184,7 +185,10 @@ class EntryChange(Struct, frozen=True, array_like=True):
 
 
 class Directory:
-    """A connection, as long as `connected` lasts. Every method may raise `DirectoryRejection` and `Unavailable`."""
+    """A connection, as long as `connected` lasts. Every method may raise `DirectoryRejection` and `Unavailable`.
+
+    `connection` is a `Connection` of the library ldap3. Nothing is sent after `deadline`, a time of `time.monotonic`.
+    """
 
     def __init__(self, connection: Any, url: str, settings: DirectorySettings, deadline: float) -> None:
         self._connection = connection
@@ -211,7 +215,7 @@ class Directory:
         """Return the DN of the one entry below `base` whose attribute has this value."""
         found = self.search(base, f"({attribute}={filter_value(value)})")
         if len(found) != 1:
-            raise DirectoryRejection(f"expected one matching entry, but received {len(found)}", 0)
+            raise DirectoryRejection(f"expected one matching entry, but received {len(found)}", code=0)
         return found[0].dn
 
     def change(self, change: EntryChange) -> None:
@@ -230,9 +234,9 @@ class Directory:
                     changes.setdefault(each.attribute, []).append((f"MODIFY_{each.kind.upper()}", each.values))
                 self._do(lambda it: it.modify(change.dn, changes))
             case "rename":
-                drops = not change.keeps_old_name
+                drops_old_name = not change.keeps_old_name
                 parent = change.new_parent or None
-                self._do(lambda it: it.modify_dn(change.dn, change.new_name, drops, parent))
+                self._do(lambda it: it.modify_dn(change.dn, change.new_name, drops_old_name, parent))
 
     def log_in(self) -> None:
         """Log in as the settings say; `connected` has done it."""
@@ -264,7 +268,7 @@ class Directory:
         self._do(lambda it: it.bind(read_server_info=False))
 
     def _do(self, work: Callable[[Any], object]) -> None:
-        """Send one request, and check the result."""
+        """Call `work` with the library's connection to send one request, and check the result."""
         remaining_seconds = self.deadline - time.monotonic()
         if remaining_seconds <= 0:
             raise NotSent(f"the request has no time left to call {self._url}")
@@ -276,7 +280,7 @@ class Directory:
             kind = Unavailable if isinstance(error, TimeoutError) else ConnectionLost
             raise kind(self._hidden(f"{self._url}: {_cause(error)}")) from None
         except (errors.LDAPExceptionError, ValueError, TypeError) as error:
-            raise DirectoryRejection(self._hidden(str(error)), 0) from None
+            raise DirectoryRejection(self._hidden(str(error)), code=0) from None
         self._check_result()
 
     def _check_result(self) -> None:
@@ -303,7 +307,7 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
 
     Raises:
         DirectoryRejection: the directory rejects the bind.
-        NotSent: no address responds.
+        NotSent: no address responds. It is a `DirectoryBusy` if one of them was busy, or has dropped the connection.
     """
     deadline = time.monotonic() + seconds_left()
     failures: dict[str, Unavailable] = {}
@@ -318,11 +322,14 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
             except Unavailable as error:
                 failures[url] = error
                 continue
-            directory.deadline = deadline
+            directory.deadline = deadline  # The login had only this address's share of the time.
             yield directory
             return
     is_temporary = any(isinstance(each, ConnectionLost | DirectoryBusy) for each in failures.values())
-    raise (DirectoryBusy if is_temporary else NotSent)("; ".join(map(str, failures.values()))[:REASON_CHARACTERS_MAX])
+    reasons = "; ".join(map(str, failures.values()))[:REASON_CHARACTERS_MAX]
+    if is_temporary:
+        raise DirectoryBusy(reasons)
+    raise NotSent(reasons)
 
 
 def _close(connection: Any) -> None:
@@ -423,10 +430,10 @@ def check_urls(text: str) -> tuple[str, ...]:
 
 
 def password_changes(schema: str, password: str, *, is_phrase: bool = False) -> list[ValueChange]:
-    """Return the changes that set an entry's password, for the schema "openldap", "ad" or "racf".
+    """Return the changes that set an entry's password.
 
     Args:
-        schema: see above.
+        schema: the kind of directory: "openldap", "ad" (Active Directory) or "racf" (IBM's RACF).
         password: the new one.
         is_phrase: whether it is a password phrase, which only RACF tells from a password.
     """

@@ -8,7 +8,8 @@ returned. But an ignored `secret_id_bound_cidr` gives a role that works from eve
 
 The words in a field's name tell whether it restricts. So the rule covers every engine and plugin without a declaration.
 
-A *slip* is one added, dropped or wrong letter, or two swapped ones.
+Resemblance is measured in *slips*. A slip is one added, dropped or wrong letter, or two swapped ones. Names that differ only
+in plurals or in the order of their words are also one slip apart. `declared` is the struct with the fields of the operation.
 """
 
 import re
@@ -75,10 +76,13 @@ _NO_LIMITS: Final = re.compile(
 )
 """Names that have one of the words above, and yet restrict nothing."""
 _EMPTY: Final[tuple[Any, ...]] = (None, "", 0, "0", "0s", [], {})
+"""Values that set no limit, so nothing is lost if a misspelt field with one of them is ignored."""
 _ABSENT: Final[tuple[Any, ...]] = (None, "", [])
+"""Values with which a declared field counts as not sent. 0 and False do count as sent."""
 _FILLERS: Final = frozenset({"token", "secret", "id", "bound", "name", "list", "allowed"})
 """Words that some routes have in the name of a field, and others do not."""
 _OFF: Final = (False, "0", "f", "F", "false", "FALSE", "False")
+"""The ways in which a client can turn a switch off."""
 _WORD: Final = re.compile(r"[A-Z]?[a-z0-9]+|[A-Z0-9]+(?![a-z])")
 """A word with at most a first capital, or one in capitals: "maxTTLSeconds" has "max", "TTL" and "Seconds"."""
 
@@ -134,9 +138,9 @@ def _restricts(field: Field, value: Any) -> bool:
 @cache
 def _names_of(declared: type[Struct], name: str) -> frozenset[str]:
     """Return the current name of a field, and its older ones."""
-    current = {field.encode_name: newer for field, newer in marked_fields(declared, OLDER_NAME_OF)}
-    main = current.get(name, name)
-    return frozenset({main, *(older for older, newer in current.items() if newer == main)})
+    newer_by_older = {field.encode_name: newer for field, newer in marked_fields(declared, OLDER_NAME_OF)}
+    current = newer_by_older.get(name, name)
+    return frozenset({current, *(older for older, newer in newer_by_older.items() if newer == current)})
 
 
 @lru_cache(maxsize=1024)  # A client sends the same unknown fields each time.
@@ -153,9 +157,9 @@ def _nearest(declared: type[Struct], name: str) -> tuple[Field, ...]:
             return found
     if not (_LIMITS.search("_".join(typed)) or _OFF_RESTRICTS.search(name)):
         return ()
-    shared = {field.name: len({*typed} & {*words}) for field, words in _spellings(declared)}
+    shared_word_count = {field.name: len({*typed} & {*words}) for field, words in _spellings(declared)}
     near = [field for field, words in _spellings(declared) if _lacks_a_word(typed, words)]
-    return tuple(sorted(near, key=lambda field: -shared[field.name]))
+    return tuple(sorted(near, key=lambda field: -shared_word_count[field.name]))
 
 
 @cache
@@ -188,7 +192,10 @@ def _stems(words: list[str]) -> list[str]:
 
 
 def _lacks_a_word(typed: list[str], declared: list[str]) -> bool:
-    """Tell whether two names differ only in fillers, and in one word that was left out, as `allowed_` in `policies`."""
+    """Tell whether the typed name is the declared one with at most one word left out. `_FILLERS` are ignored in both.
+
+    For example, `policies` matches `allowed_policies`, and `domains` matches `permitted_domains`.
+    """
     typed_stems = set(_stems(typed)) - _FILLERS
     declared_stems = set(_stems(declared)) - _FILLERS
     if not typed_stems:

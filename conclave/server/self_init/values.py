@@ -1,9 +1,12 @@
-"""Evaluates the values of `initialize` blocks: an object with `eval_source` refers to an external value.
+"""Evaluates the values in the configuration's `initialize` blocks, whose requests set up a new cluster.
+
+An object with the key `eval_source` is a *source*. It stands for a value from elsewhere, of the type `eval_type`:
 
     password = { eval_source = "env", eval_type = "string", env_var = "ADMIN_PASSWORD" }
 
-Variables and files are read first, so that a missing one is noticed before anything is initialised. Other sources depend on
-earlier requests. Values are often passwords, so no message contains one.
+There are two passes. `Sources.early` reads variables and files, so that a missing one is noticed before anything is
+initialised. `Sources.late` evaluates the sources that depend on earlier requests: a field of such a request or of its
+response, or a template. Values are often passwords, so no message contains one.
 """
 
 import os
@@ -32,6 +35,7 @@ _TYPES: Final[Mapping[str, Any]] = {
     "any": Any,
     "interface{}": Any,
 }
+"""The type for each value of `eval_type`. The names are Go's."""
 
 
 class BadValue(ValueError):
@@ -42,7 +46,8 @@ class Sources:
     """The sources of one initialisation.
 
     Attributes:
-        requests, responses: the earlier ones, by the names of their block and their own.
+        requests, responses: the earlier ones, by the name of their `initialize` block, and then by the request's name.
+            The caller adds them.
     """
 
     def __init__(self, environment: Mapping[str, str]) -> None:
@@ -80,7 +85,7 @@ class Sources:
             return converted(self._file(_text(source, "path")), source["eval_type"])
         if kind not in _LATER_SOURCES:
             raise BadValue(f"{_SOURCE} {kind!r} is not supported: use env, file, {', '.join(_LATER_SOURCES)}")
-        return source
+        return source  # It stays for `late`.
 
     def _file(self, path: str) -> str:
         if path not in self._files:
@@ -97,11 +102,13 @@ class Sources:
     def _template(self, source: dict[str, Any]) -> str:
         data = converted(source.get("data", {}), "map") | {"requests": self.requests, "responses": self.responses}
         try:
+            # This fills a Go template, with the same functions as a template for the name of an account.
             return account_text(_text(source, "template"), data, time.time_ns(), os.urandom)
         except InvalidRequest as error:
             raise BadValue(str(error)) from None
 
     def _field(self, source: dict[str, Any]) -> Any:
+        """Return a field of an earlier request or response. `field_selector` has the keys and indexes that lead to it."""
         kind = source[_SOURCE]
         selector = source.get("field_selector", [])
         names = [_text(source, "initialize_name"), _text(source, f"{kind}_name")]
@@ -132,6 +139,7 @@ def converted(value: Any, type_name: str) -> Any:
 
 
 def _replaced(value: Any, evaluate: Callable[[dict[str, Any]], Any]) -> Any:
+    """Return a value in which each source is replaced by the result of `evaluate`, the innermost sources first."""
     if isinstance(value, list):
         return [_replaced(each, evaluate) for each in value]
     if not isinstance(value, dict):

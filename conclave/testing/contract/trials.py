@@ -1,13 +1,16 @@
-"""Runs an action once for each of its calls and each fault, on a new server, and checks the contract.
+"""Tests that an engine leaves no forgotten account and returns no invalid credential, whatever fails.
+
+The engine's author describes its external system in a `Contract`, and each request to test in an `Action` (`declaration.py`).
+A *call* is one exchange with the external system. Calls pass through a *relay*, a proxy that can hold one (`relay.py`).
+
+A *trial* runs an action on a new server. A first trial without faults counts the calls. Then there is a trial for each call
+and each fault: the relay holds that call or its response, and `_Trial._inject` applies the fault meanwhile. The checks are:
 
 * A read never returns a credential that does not log in: not during the fault, and not after it.
 * An HTTP call that is slow, or throttled once, does not fail its request.
 * After `settle_seconds`, all paths work again, and the credential of each lease logs in.
 * No role can be written for the mount's own account.
 * After the revocation of the leases that clients got, the system is as it was before.
-
-A *call* is one exchange with the external system. A first run without faults counts the calls. In each further run, the
-relay holds one call or its response, and `_Trial._inject` applies the fault meanwhile.
 """
 
 import asyncio
@@ -62,7 +65,7 @@ class Fault(StrEnum):
 _AFTER_EFFECT: Final = {Fault.DELAY, Fault.CUT_AFTER, Fault.KILL_AFTER, Fault.OVERLAP_AFTER}
 _OVERLAPS: Final = {Fault.OVERLAP_BEFORE, Fault.OVERLAP_AFTER}
 _SAME_FOR_READS: Final = {Fault.CUT_AFTER, Fault.KILL_AFTER, Fault.OVERLAP_BEFORE}
-"""For a call without an effect, these add nothing to their counterparts."""
+"""These are skipped for a GET. It has no effect, so the same fault before and after its effect would be the same trial."""
 
 
 def check_contract(
@@ -100,6 +103,7 @@ def check_contract(
 
 
 def _cases(action: Action, call: Call, faults: list[Fault]) -> Iterator[tuple[Fault, Action]]:
+    """Yield the faults to try at a call, each with its *rival*: the action that runs meanwhile if the fault is an overlap."""
     skipped: Collection[Fault] = ()
     if not call.route.is_http:
         skipped = {Fault.THROTTLE}
@@ -123,13 +127,16 @@ class _Trial:
         self._action = action
         self._rival = rival
         self._relays = vault.relays
-        self._deleted = {*action.deletes, *rival.deletes}
+        self._deleted = {*action.deletes, *rival.deletes}  # paths whose credentials may be gone afterwards
         self._issued: dict[str, tuple[str, Any]] = {}  # path and data, by lease
         self._lease_ids: dict[str, str] = {}  # by `Action.lease_of`
         self._tasks: list[asyncio.Task[Any]] = []
 
     def run(self, fault: Fault | None, number: int) -> list[Call]:
-        """Return the calls of the action."""
+        """Run the action with a fault at the call `number`, check the contract, and return the calls of the action.
+
+        The first trial has the fault None and the number 0, which holds no call.
+        """
         contract = self._contract
         vault = self._vault
         contract.reset()
@@ -140,7 +147,7 @@ class _Trial:
         calls = self._relays.calls
         if self._relays.held:  # Nobody has waited for this call, so it came after the action.
             self._relays.held.released.set()
-        self._relays.hold(0)
+        self._relays.hold(0)  # Hold no further call.
         for seconds in _steps(contract.settle_seconds):
             vault.run(self._check_reads())
             vault.advance(seconds)
@@ -165,7 +172,7 @@ class _Trial:
             if isinstance(outcome, RequestError) or outcome.lease is None:
                 raise AssertionError(f"{path} returns no lease: {outcome}")
             self._lease_ids[path] = outcome.lease.lease_id
-        self._vault.advance(0)
+        self._vault.advance(0)  # Do the background work that is due, before the calls are counted.
 
     # -- the fault --
 
@@ -185,7 +192,7 @@ class _Trial:
     def _must_succeed(self, fault: Fault | None) -> bool:
         if self._action.is_rejected:
             return False
-        if self._relays.held is None:
+        if self._relays.held is None:  # No call was held, so there was no fault.
             return True
         if fault in {Fault.CUT_BEFORE, Fault.CUT_AFTER}:
             return self._action.is_idempotent
@@ -207,6 +214,8 @@ class _Trial:
                 self._vault.jump(DELAY_SECONDS)
                 await self._run_until_blocked(self._vault.due_work())
             case Fault.LATE:
+                # The request runs out of time while its call is held. The engine may then repair what it can, and only
+                # after that does the call reach the system.
                 self._vault.jump(REQUEST_SECONDS_MAX - MARGIN_SECONDS)
                 await asyncio.sleep(POLL_SECONDS)
                 call.cut_client()  # The time limit of a socket in a thread does not notice the jump.
@@ -222,6 +231,7 @@ class _Trial:
         await self._check_reads()
 
     async def _run_until_blocked(self, work: Coroutine[Any, Any, object]) -> None:
+        """Start work, and wait until it ends or seems to wait for the held call. `_perform` awaits its end later."""
         task = self._start(work)
         idle_polls = 0
         while not task.done() and idle_polls < IDLE_POLLS and self._relays.busy_seconds() < BLOCKED_SECONDS:
@@ -250,7 +260,7 @@ class _Trial:
     async def _send(self, action: Action) -> Outcome:
         if action.after_seconds:
             await self._vault.due_work(action.after_seconds)
-        if not action.method:
+        if not action.method:  # The action is only background work.
             return Response()
         fields = action.fields
         if action.lease_of:

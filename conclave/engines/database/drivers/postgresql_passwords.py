@@ -1,4 +1,8 @@
-"""What PostgreSQL gets for `{{password}}`. It logs statements, so by default that is a SCRAM verifier, which cannot log in.
+"""What PostgreSQL gets for the placeholder `{{password}}` in a role's statements.
+
+PostgreSQL logs statements, so by default it gets a *SCRAM verifier* instead of the password's text. A verifier is the salted
+hash that PostgreSQL stores, and nobody can log in with it. `CREATE ROLE … PASSWORD '{{password}}'` accepts either form. But a
+statement that inserts the password into a table needs the text, so `may_need_text` looks for such uses.
 
 Source: RFC 5802 and RFC 7677 for SCRAM-SHA-256; RFC 4013 for passwords that are not ASCII.
 """
@@ -21,12 +25,14 @@ _PROHIBITED: Final = (
     *(stringprep.in_table_a1, stringprep.in_table_c21_c22, stringprep.in_table_c3, stringprep.in_table_c4),
     *(stringprep.in_table_c6, stringprep.in_table_c7, stringprep.in_table_c8, stringprep.in_table_c9),
 )
+"""Tests for characters that SASLprep rejects, such as unassigned and control characters. The tables are in RFC 3454."""
 _PASSWORD: Final = re.compile(r"\{\{\s*+password\s*+\}\}")
 _KEYWORD: Final = re.compile(r"\bpassword\b", re.IGNORECASE)
 _USES_TEXT: Final = re.compile(
     r"\b(?:insert\s++into|update\s++\S{1,256}+\s++set|user\s++mapping|(?:crypt|digest|hmac|md5|sha\d++)\s*+\()",
     re.IGNORECASE,
 )
+"""SQL that stores a value in a table or a user mapping, or passes it to a hash function."""
 
 
 def check_takes_verifier(statements: Sequence[str]) -> None:
@@ -39,7 +45,13 @@ def check_takes_verifier(statements: Sequence[str]) -> None:
 
 
 def may_need_text(statements: Sequence[str]) -> bool:
-    """Tell whether `{{password}}` is stored or hashed, or has the word PASSWORD neither in nor before its statement."""
+    """Tell whether a statement with `{{password}}` may need the text. This is a guess, and parses no SQL.
+
+    A verifier is taken to work only if both of these hold:
+
+    * The statement does not match `_USES_TEXT`.
+    * The word PASSWORD is in the statement, or in an earlier one of the same string. The placeholder does not count as that.
+    """
     for text in expanded(statements):
         has_keyword = False
         for single in text.split(";"):
@@ -56,12 +68,15 @@ def scram_verifier(password: str, salt: bytes = b"") -> str:
     client_key = hmac.digest(salted, b"Client Key", "sha256")
     stored = hashlib.sha256(client_key).digest()
     server_key = hmac.digest(salted, b"Server Key", "sha256")
-    strings = (base64.b64encode(each).decode() for each in (salt, stored, server_key))
-    return "SCRAM-SHA-256${}:{}${}:{}".format(SCRAM_ROUNDS, *strings)
+    salt_text, stored_text, server_text = (base64.b64encode(each).decode() for each in (salt, stored, server_key))
+    return f"SCRAM-SHA-256${SCRAM_ROUNDS}:{salt_text}${stored_text}:{server_text}"
 
 
 def _as_clients_hash(password: str) -> str:
-    """Apply SASLprep (RFC 4013). Like libpq, leave a password as it is if that rejects it."""
+    """Normalise a password as clients do before they hash it: with SASLprep (RFC 4013).
+
+    Like libpq, leave the password as it is if SASLprep rejects it.
+    """
     is_space = stringprep.in_table_c12
     maps_to_nothing = stringprep.in_table_b1
     is_right_to_left = stringprep.in_table_d1

@@ -1,4 +1,10 @@
-"""External account binding: a client with a token gets a key that registers one account in one directory.
+"""External account binding: a client with a token gets a key that registers one ACME account in one directory.
+
+ACME requests have no token. A *binding* ties a new account to somebody who has one. It is an id with an HMAC key, with which
+the ACME client signs its account's public key when it registers. The registration deletes the binding (`accounts.py`).
+
+A *directory* is one of the mount's entry points for ACME clients (`directory.py`). Its `path` lacks the last segment of its
+URL, the word "directory".
 
 Source: RFC 8555, section 7.3.4; Vault's API page "PKI secrets engine".
 """
@@ -16,9 +22,12 @@ from conclave.sdk.crypto import equal, new_uuid
 DETAILS_MAX: Final = 1000
 """A listing shows the details of this many bindings, because each takes a read."""
 KEY_BYTES: Final = 48
-"""dehydrated 0.7.0 fails unless this is a multiple of 16."""
+"""The ACME client dehydrated 0.7.0 fails unless this is a multiple of 16."""
 _PREFIX: Final = jws.decode("vault-eab-0-", "prefix")
-"""Secret scanners know it, and it keeps a key from beginning with a dash on command lines."""
+"""The first bytes of each key, so that its Base64 form starts with "vault-eab-0-".
+
+Secret scanners know that text, and it keeps a key from beginning with a dash on command lines.
+"""
 _HASHES: Final = {"HS256": "sha256", "HS384": "sha384", "HS512": "sha512"}
 
 
@@ -55,6 +64,7 @@ def verified_id(call: Call, sent: jws.Signed | None) -> str:
         if call.directory.settings.requires_binding:
             raise Problem("externalAccountRequired", "the request must include 'externalAccountBinding'")
         return ""
+    # The binding is a signed message within the request. Its `kid` is the binding's id, and its payload the account's key.
     message = jws.parse(sent, call.message.header.url)
     digest = _HASHES.get(message.header.alg)
     if digest is None or message.header.nonce:

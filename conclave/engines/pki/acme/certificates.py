@@ -1,4 +1,11 @@
-"""The certificates of orders: finalization, download and revocation (RFC 8555, sections 7.4 and 7.6)."""
+"""The certificates of ACME orders: finalization, download and revocation (RFC 8555, sections 7.4 and 7.6).
+
+An order is *ready* once the client has proved all its names. The client then *finalizes* it by sending a certificate request
+(CSR). With the certificate, the order is *valid*.
+
+Each handler gets a `Call`, a request whose signature is verified (`exchange.py`), and rejects it by raising a `Problem`.
+`reported_as` turns an `InvalidRequest` of the engine's ordinary code into a `Problem` of the given kind.
+"""
 
 from typing import Final
 
@@ -44,7 +51,9 @@ async def finalize(call: Call, order_id: str) -> Responder:
         draft.extensions = for_key(draft.extensions, request.key)  # Rejected here, because a retry would not help.
     try:
         certificate = await draft.sign(call.ctx, request.key)
-    except (HolderFailed, InvalidRequest) as error:  # Strangers must not learn about holders and grants.
+    except (HolderFailed, InvalidRequest) as error:
+        # The message may name the system that holds an external key, or the mount's grant of that key. ACME clients have
+        # no token, and must learn neither.
         raise Problem(
             "serverInternal", "the issuer cannot sign at the moment", status=503, retry_seconds=SIGNING_RETRY_SECONDS
         ) from error
@@ -59,11 +68,12 @@ def _keep(call: Call, order_id: str, certificate: Issued) -> Response:
         leaves.keep(ctx, catalog_of(ctx.storage), policy.issuer, policy.role, certificate)
     if policy.role_name:
         ctx.note_use(REPORTED_ROLES, policy.role_name)
-    order.serial = serial_text(certificate.serial)
+    order.serial = serial_text(certificate.serial)  # This makes the order valid.
     order.issuer_id = policy.issuer.id
     order.certificate_expires_seconds = certificate.not_after
     order.save(ctx.storage)
     ctx.storage.put(SERIALS + order.serial, order.id.encode())
+    # The order is finished. So its names no longer count as open (`limits.py`), and it is not removed at its expiry.
     limits.count(ctx.storage, order.group(call.account), limits.Usage(open_names=-len(order.authorizations)))
     call.account.open_names -= len(order.authorizations)
     call.account.save(ctx.storage)
@@ -121,6 +131,7 @@ def _stored(call: Call, der: bytes) -> Certificate:
 
 
 def _may_revoke(call: Call, certificate: Certificate) -> bool:
+    """Tell whether the signer has the certificate's key, has ordered it, or has valid proofs of all its names."""
     if call.signer is None:  # The request is signed with a bare key, not by an account.
         return bool(certificate.public_key() == call.key.public().key)
     storage = call.ctx.storage

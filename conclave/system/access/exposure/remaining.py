@@ -1,4 +1,12 @@
-"""What a blocked person may still hold: the tokens that they created, and what the audit logs say that they got."""
+"""What a blocked person may still hold: the tokens that they created, and what the audit logs say that they got.
+
+When a person leaves, `system/access/leaving.py` blocks them. But they may have kept a secret that they have read. So this
+module searches the audit logs for their requests, each result of which is a `Row`. `mounts.py` then decides for each mount
+which of those credentials still work, and each becomes a `Left`, a row of the response.
+
+The `Reader` (`system/access/reader.py`) shows only the records that the client may read. `reader.note` adds a warning to the
+response that says what the answer lacks.
+"""
 
 from collections import defaultdict
 from collections.abc import AsyncIterator
@@ -21,7 +29,7 @@ from conclave.tasks import together
 SEARCH_SECONDS_MAX: Final = 25
 """Vault's clients give up after a minute."""
 NAMED_PATHS_MAX: Final = 10
-"""In one sentence."""
+"""The most paths that one warning lists."""
 _CHECKED: Final = (
     "Checked in the audit logs {}: kv secrets, static roles, leases, tokens, secret ids, role ids, certificates, "
     "keys or seeds that they exported or imported, and credentials that they entered for users and mounts."
@@ -35,7 +43,7 @@ _NAMING: Final = "A kv secret stays listed until you name its path in -replaced:
 
 
 async def refreshed(node: LocalNode, reader: Reader) -> Reader:
-    """Return a reader that sees the steps so far."""
+    """Return a reader of the same namespace on the present state, which includes this request's earlier writes."""
     return await reader.at(node.reading().above(reader.view.namespace.id))
 
 
@@ -68,7 +76,10 @@ async def remaining(
 async def _without_replaced(
     reader: Reader, exposed: AsyncIterator[Left], replaced: list[str]
 ) -> tuple[list[Left], bool]:
-    """Return the rows that the client has not named as replaced, and whether any is left out. Note the unchanged ones."""
+    """Return the rows that the client has not named as replaced, and whether any is left out.
+
+    Warn if the client has named a path whose value has not changed.
+    """
     paths = set(replaced)
     folders = tuple(each[:-1] for each in replaced if each.endswith("*"))
     kept = []
@@ -100,18 +111,19 @@ async def _search(node: LocalNode, reader: Reader, person: Person) -> tuple[list
     reads, created = await together(search_cluster(node, reader.ctx, each, seconds) for each in queries)
     for sentence in reads.incomplete + created.incomplete:
         reader.note(sentence)
+    # `first_ns` is the time of the logs' oldest record, or 0. If no record could be read, claim no checked period.
     if reads.incomplete and not (reads.first_ns or reads.rows):
         return created.rows, [_LIMITS]
-    period = (
-        f"from {to_second(reads.first_ns) if reads.first_ns else 'their start'} to {to_second(reader.view.wall_ns)}"
-    )
+    start = to_second(reads.first_ns) if reads.first_ns else "their start"
+    period = f"from {start} to {to_second(reader.view.wall_ns)}"
     return reads.rows + created.rows, [_CHECKED.format(period), _LIMITS]
 
 
 async def _exposed(reader: Reader, person: Person, rows: list[Row]) -> AsyncIterator[Left]:
+    """Yield what remains of the audit logs' rows. A row whose mount is gone cannot be checked, and is judged by its path."""
     own_logins = {(each.mount.accessor, each.name.lower()) for each in person.logins}
     readers = {each.view.namespace.id: each async for each in reader.downwards()}
-    by_mount = defaultdict[tuple[str, str], list[Row]](list)
+    by_mount = defaultdict[tuple[str, str], list[Row]](list)  # by the namespace's id and the mount's path
     paths_without_mount: set[str] = set()
     async for row in cooperatively(rows, PIECE):
         view, location = located(reader.view.root, row.namespace + row.path)
@@ -135,7 +147,10 @@ async def _exposed(reader: Reader, person: Person, rows: list[Row]) -> AsyncIter
 
 
 async def _orphans(reader: Reader, person: Person) -> AsyncIterator[Left]:
-    """Yield the tokens that do not end with the person's. An application may depend on them, so they are only listed."""
+    """Yield the tokens that the person has created, but that are not revoked together with the person's own tokens.
+
+    An application may depend on them, so they are only listed.
+    """
     async for token in tokens_of(reader, person):
         if login_token(reader.view, token, person.entity_ids) is None:
             view = reader.view.above(token.namespace_id)

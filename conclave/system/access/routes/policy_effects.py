@@ -1,6 +1,10 @@
 """sys/policies/dry-run and sys/access/policy: what writing or deleting a policy would affect. Vault and OpenBao lack both.
 
-The dry run is no field of the write, because a server that ignores the field would store the policy.
+The dry run is a route of its own, not a field of the policy's write: a server that ignores such a field would store the
+policy.
+
+The *holders* of a policy are the users, roles, groups and tokens that have it. The handlers here check the request and limit
+its time. `system/access/dry_run.py` and `system/access/policy_holders.py` do the work.
 """
 
 import asyncio
@@ -69,6 +73,7 @@ class PolicyEffectOperations:
         return self._try(ctx, name, body)
 
     async def _try(self, ctx: RequestContext, name: str, body: DryRun) -> Response:
+        # Load the lazily imported module in a thread, so that its first use does not block the event loop.
         await ctx.in_thread(lambda: import_module("conclave.system.access.dry_run"))
 
         try:
@@ -76,6 +81,7 @@ class PolicyEffectOperations:
                 answer = await dry_run(self.node, ctx, name, body.policy, body.since)
         except TimeoutError:
             raise Unavailable("the dry run takes longer than the listener's max_request_duration") from None
+        # The warnings of the policy's check, such as that of a rule without an effect, become those of the response.
         checked = await PolicyCheckOperations().check_policy(ctx, PolicyCheck(body.policy))
         return Response(
             answer, warnings=[f"line {each['line']}: {each['message']}" for each in checked.data["warnings"]]

@@ -1,4 +1,8 @@
-"""What a receiver gets: the JSON of an event, and the headers that sign it.
+"""What the receiver of a webhook gets: the JSON of an event, and the headers that sign it.
+
+A message's id is the event's *cursor*, its position in the event log (`core/events/log.py`). Two *notices* have the form of
+events, but are not in that log: one for a test delivery, and one for a *gap*, a range of events that the receiver will never
+get (`records.Gap`). Their ids have a prefix. `name` is always that of the webhook.
 
 Source: the Standard Webhooks specification 1.0, symmetric signatures.
 """
@@ -29,7 +33,7 @@ class Message(Struct, frozen=True):
     body: bytes
 
     def headers(self, secrets: Sequence[Secret], now_ns: int) -> dict[str, str]:
-        """Return the headers of one attempt, with a signature for each secret."""
+        """Return the headers of one attempt, with a signature for each secret: a replaced secret still signs for a while."""
         timestamp = str(now_ns // NANOSECONDS)
         signed = f"{self.id}.{timestamp}.".encode() + self.body
         signatures = (base64.b64encode(hmac.digest(secret.key, signed, "sha256")).decode() for secret in secrets)
@@ -43,7 +47,9 @@ class Message(Struct, frozen=True):
 
 def event_message(view: StateView, cursor: Cursor, event: Event, id_prefix: str = "") -> Message:
     """Return the message for an event in the namespace of `view`."""
-    body = to_json(cursor, view.namespace.path, event, source_of(view.root), view.ahead_at(cursor.time_ns))
+    # A cursor has the cluster's time. Its difference to the wall clock at that moment gives the event's date.
+    ahead_ns = view.ahead_at(cursor.time_ns)
+    body = to_json(cursor, view.namespace.path, event, source_of(view.root), ahead_ns)
     return Message(f"{id_prefix}{cursor}", body)
 
 
@@ -54,12 +60,12 @@ def gap_message(view: StateView, name: str, gap: Gap) -> Message:
         "missing_until": rfc3339(view.to_wall(gap.resumes_at.time_ns)),
     }
     skipped = {"skipped_id": gap.event_id} if gap.event_id else {}
-    return event_message(view, gap.resumes_at, _notice(GAP, name, times | skipped), "gap-")
+    return event_message(view, gap.resumes_at, _notice(GAP, name, times | skipped), id_prefix="gap-")
 
 
 def trial_message(view: StateView, name: str) -> Message:
     """Return the message of a test delivery."""
-    return event_message(view, Cursor(view.now_ns, 0), _notice(TEST, name, {}), "test-")
+    return event_message(view, Cursor(view.now_ns, place=0), _notice(TEST, name, {}), id_prefix="test-")
 
 
 def _notice(event_type: str, name: str, metadata: dict[str, str]) -> Event:

@@ -1,9 +1,15 @@
-"""Keeps a node's two times: steers the cluster's time, measures its difference to the wall clock, and reports wrong clocks.
+"""Keeps a node's two times: the cluster's time, by which tokens expire, and the wall clock, which gives dates.
 
-`cluster/clocks.py` and `core/state/clock.py` decide; this module connects them to the node.
+`cluster/clocks.py` compares the members' wall clocks, and `core/state/clock.py` has the rules of the cluster's time. This
+module connects both to the node, and reports wrong clocks. Its terms, of which `core/state/clock.py` has the details:
 
-To *steer* is to adjust the cluster's time by the wall clocks and the other members. `core/state/clock.py` defines
-*settled*, *offset*, *accepted*, *step* and *gap*. A *step* here is a jump of the wall clock, not a piece of work.
+* To *steer* is to adjust the cluster's time by the wall clocks and the other members.
+* The cluster's time is *settled* once it no longer jumps with the wall clock, as it does after a start.
+* The *steady* clock counts from any moment, and never jumps.
+* The *offset*, `ahead_ns`, is the cluster's time minus the wall clock. An operator *accepts* it with a *reset*.
+* A *step* here is a jump of the wall clock, not a piece of work. A recorded step is *unconfirmed* until the next reset.
+* A *gap* is a long period without log entries. A *mark* is an entry with only the time.
+* An *outlier* is a node whose wall clock differs from that of most members.
 
 A jump needs a moment to be confirmed by the other members and recorded in the state. Until then, this node is *in doubt*
 about which tokens have expired. So it closes its clock gate, which holds requests back for at most `HOLD_SECONDS_MAX`.
@@ -52,7 +58,10 @@ log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 1.0
 SERVED_AHEAD_NS: Final = 3 * NANOSECONDS // 2
-"""The time file covers the period until the next check has written it. A restart takes about as long."""
+"""The time file (`time_file.py`) says up to which time this node may have served. Each check stores the present plus this.
+
+That covers the period until the next check has written the file. A restart takes about as long.
+"""
 REPORT_DELAY_NS: Final = 3 * NANOSECONDS
 """When all clocks are set at once, each node is an outlier until the next announcements arrive."""
 AHEAD_NS_MIN: Final = NANOSECONDS
@@ -87,13 +96,18 @@ class Timekeeper:
         self._file = TimeFile(directory) if directory else None
         clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks
-        self._accepted_ns = self._unconfirmed_ns = self._undecided_ns = 0
+        # `_read_records` copies these four from the state.
+        self._accepted_ns = 0  # the accepted offset
+        self._unconfirmed_ns = 0  # the total length of the unconfirmed steps
+        self._undecided_ns = 0  # not 0 while an operator must decide whether a DR primary's steps were pauses
         self._steps: Steps = ()
         self._set_at_ns = 0  # when the wall clock was last set, by the steady clock
         self._is_in_doubt = False
-        sources = (time.time_ns, boot_ns) if has_real_clocks else (self._clocks.own_wall_ns, self._clocks.steady_ns)
         self._gate = node.store.clock_gate
-        self._gate.connect(*sources, self.steer)
+        if has_real_clocks:
+            self._gate.connect(time.time_ns, boot_ns, on_step=self.steer)
+        else:
+            self._gate.connect(self._clocks.own_wall_ns, self._clocks.steady_ns, on_step=self.steer)
         self._failing_since_ns: dict[Check, int] = {}
         self._clocks.connect(clock.progress, self.steer)
         self.steer()
@@ -137,7 +151,7 @@ class Timekeeper:
         node = self._node
         clocks = self._clocks
         self._read_records()
-        was_set = self._gate.take_step()
+        was_set = self._gate.take_step()  # whether the wall clock has jumped since the last call
         if was_set:
             self._set_at_ns = clocks.steady_ns()
 
@@ -175,7 +189,8 @@ class Timekeeper:
         with_offset_ns = wall_ns + self._accepted_ns
         if self._clock.is_settled:
             return with_offset_ns
-        # A restart must not turn a recorded step into revocations.
+        # After a start, the wall clock may still include the recorded steps. If the cluster's time followed them, leases
+        # would be revoked although no operator has accepted the steps. So they are subtracted.
         since_last_entry_ns = with_offset_ns - self._node.store.overlay.now_ns
         return with_offset_ns - uncorrected_ns(self._steps, self._unconfirmed_ns, since_last_entry_ns)
 
@@ -202,6 +217,7 @@ class Timekeeper:
             loop.call_soon(self._hold_until, loop.time() + HOLD_SECONDS_MAX)
 
     def _hold_until(self, deadline: float) -> None:
+        """Keep steering while this node is in doubt, at most until the deadline; then open the gate."""
         loop = asyncio.get_running_loop()
         if self._is_in_doubt and loop.time() < deadline:
             loop.call_later(HOLD_CHECK_SECONDS, self._hold_until, deadline)
@@ -211,6 +227,7 @@ class Timekeeper:
             self._node.publish(Event.CLOCK_STEERED)
 
     def _propose_step(self) -> bool:
+        """Propose the record of a step or its correction, on the active node; return whether anything was proposed."""
         node = self._node
         if node.level >= Level.ACTIVE:
             with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
@@ -226,7 +243,10 @@ class Timekeeper:
         """Propose the record of a gap at once, so that it precedes every deletion by the new time."""
         node = self._node
         store = self._node.store
-        if node.level < Level.ACTIVE or not 0 < store.overlay.now_ns <= store.now_ns() - GAP_NS_MIN:
+        if node.level < Level.ACTIVE:
+            return
+        last_entry_ns = store.overlay.now_ns  # 0 before the first entry
+        if last_entry_ns <= 0 or store.now_ns() - last_entry_ns < GAP_NS_MIN:
             return
         with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
             scope = node.scope(Level.ACTIVE)
@@ -235,7 +255,7 @@ class Timekeeper:
             node.propose(scope, view, lambda _: None)
 
     def note_offset(self) -> None:
-        """Propose the record of a changed offset, which keeps past dates."""
+        """Propose the record of a changed offset. With it, past times are still shown as the same dates (`dates.py`)."""
         node = self._node
         with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
             if node.level >= Level.JOBS and is_offset_new(node.reading()):
@@ -246,7 +266,8 @@ class Timekeeper:
                     node.propose(scope, view, lambda _: None)
 
     def _accept(self, accepted_ns: int) -> None:
-        # A reset stores the present offset. Another cluster's snapshot brings one that is larger by its age.
+        # The accepted offset changes at a reset, which stores the present offset. It also changes with another cluster's
+        # snapshot, whose offset is larger than the present one by the snapshot's age. Then the time must settle again.
         if accepted_ns != self._accepted_ns and accepted_ns > self._node.store.ahead_ns + TOLERANCE_NS:
             self._clock.unsettle()
         self._accepted_ns = accepted_ns
@@ -269,6 +290,7 @@ class Timekeeper:
         return STEPPED if -shift_ns > SLEWED_NS_MAX else ""
 
     def _report(self, check: Check, message: str) -> None:
+        """Pass a fault to the node's health once it has lasted `REPORT_DELAY_NS`. An empty message clears it at once."""
         health = self._node.health
         now_ns = self._clocks.steady_ns()
         if not message:

@@ -1,7 +1,7 @@
 """New key shares and root tokens, encrypted with their holders' PGP keys; and the backup of such shares.
 
-They are created and encrypted before anything changes, so an unusable key cannot leave a cluster that nobody can open. As in
-Vault, a share is encrypted in hex, and the same key may get several shares.
+Shares and tokens are created and encrypted before anything changes, so an unusable key cannot leave a cluster that nobody can
+open. As in Vault, the plaintext of a message is the share's hex form, and the same key may get several shares.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ MESSAGES_BYTES_MAX: Final = 160 << 10
 class Backup(Struct, array_like=True, frozen=True):
     """The encrypted shares of a rekeying. Stored: new fields go last, with defaults."""
 
-    nonce: str
+    nonce: str  # the id of that rekeying
     shares: tuple[Encrypted, ...]
 
     def describe(self) -> dict[str, Any]:
@@ -45,7 +45,7 @@ class Backups:
     """The stored backup of the unseal key's shares, of the recovery keys, or of the shares of a namespace."""
 
     def __init__(self, view: StateView, *, is_recovery: bool) -> None:
-        if view.namespace.id:
+        if view.namespace.id:  # It is not the root namespace. The backup is kept outside the namespace's own storage.
             self._area = view.root.area(AREA_NAMESPACES)
             self._name = SHARE_BACKUPS + view.namespace.id
         else:

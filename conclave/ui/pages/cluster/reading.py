@@ -1,4 +1,8 @@
-"""Reads the cluster's status from the API, with as few audited calls as possible."""
+"""Reads the status for the cluster's page from the API, with as few audited calls as possible.
+
+`public_status` reads the part that needs no token. `rights_of` finds the token's *rights*: the parts and buttons of the page
+that it may use. `with_details` then reads only the parts for which the token has the right.
+"""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -50,11 +54,13 @@ async def public_status(api: ApiClient) -> Status:
     replication = await _try_read(api, "sys/replication/dr/status")
     if not replication:
         return status
-    return status.with_details({"replication": msgspec.json.decode(encode_json(replication))})
+    return status.with_details({"replication": _with_plain_numbers(replication)})
 
 
 async def with_details(api: ApiClient, status: Status, rights: Collection[str]) -> Status:
-    """Add what these rights show. Without a leader, the API accepts no token, because it may have been revoked.
+    """Return the status with the parts that these rights allow.
+
+    Nothing is read while there is no leader. The API accepts no token then, because the token may have been revoked.
 
     Raises:
         RequestError: the token is invalid, or this node is sealed.
@@ -71,12 +77,17 @@ async def with_details(api: ApiClient, status: Status, rights: Collection[str]) 
 
     listed, metrics, devices = await together([details(), read("metrics"), read("audit")])
     return replace(
-        status.with_details(msgspec.json.decode(encode_json(listed or {}))),
+        status.with_details(_with_plain_numbers(listed or {})),
         address=status.leader_address,
-        replication=status.replication,  # with the lag of a primary
+        replication=status.replication,  # Keep that of `public_status`, which has the lag of a primary.
         requests=_requests(metrics) if metrics else None,
         has_audit_device=None if devices is None else bool(devices),
     )
+
+
+def _with_plain_numbers(data: dict[str, Any]) -> Any:
+    """Return a response's data with floats in place of `ApiClient`'s decimals, which `Status.with_details` cannot encode."""
+    return msgspec.json.decode(encode_json(data))
 
 
 def _requests(metrics: dict[str, Any]) -> Requests:

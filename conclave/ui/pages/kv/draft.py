@@ -1,9 +1,12 @@
-"""The content of the editor, and its merge with the changes of other people. Pure.
+"""The content of the editor for a kv secret, and its merge with the changes of other people. Pure.
 
 The browser gets no stored value unless the person asks for it: a row only names the key that it came from. Instead the
 form has a fingerprint of each value that the edit began with. So a save can tell which keys somebody else has changed,
 also without versions, or when the old version is gone. A fingerprint is an HMAC under a key that never leaves the
 servers, so nobody can test guesses against it.
+
+The *base* is the set of those fingerprints. `stored` is the secret's present data, with `UNKNOWN` in place of each value
+that the token may not read. A row is *untouched* if its value is still that of the base.
 """
 
 import hmac
@@ -38,7 +41,9 @@ class Row(Struct):
     Attributes:
         origin: the stored key that it came from; None for a new row.
         text: the typed or revealed value; None keeps the stored one.
-        exact: the fingerprint by which the person confirms a text with something invisible; empty for other texts.
+        is_json: whether the value is edited as JSON instead of as a string.
+        exact: if the text has something invisible, such as a trailing space, the text's fingerprint; otherwise empty. The
+            checkbox "Use it exactly as typed" sends it back, so a confirmation holds only for that text.
     """
 
     key: str = ""
@@ -52,7 +57,8 @@ class Row(Struct):
 
     @classmethod
     def kept(cls, origin: str, value: Any, note: str = "") -> Row:
-        return cls(origin, origin, None, needs_json(value), note)
+        """Return the row that keeps a stored key and its value, without revealing the value."""
+        return cls(key=origin, origin=origin, text=None, is_json=needs_json(value), note=note)
 
     @property
     def origin_field(self) -> str:
@@ -73,6 +79,7 @@ class Row(Struct):
             raise ValueError("your token may not read this value; type a new one to change its key or type")
         if self.is_json == needs_json(value):
             return value
+        # The person has switched the row's type without typing, so the stored value is converted.
         return parse_typed_json(value) if self.is_json else plain_text(value)
 
 
@@ -111,7 +118,13 @@ class Draft:
         return data
 
     def has_unseen(self, confirmed: Collection[str], *, is_json: bool) -> bool:
-        """Give an error to each new value with something invisible that is not confirmed. JSON shows its white space."""
+        """Set an error on each typed value with something invisible, unless it is confirmed; return whether any row has one.
+
+        Args:
+            confirmed: the `Row.exact` of each text that the person has confirmed.
+            is_json: whether the whole secret is edited as JSON. JSON shows the white space at the ends of a value, so that
+                needs no confirmation.
+        """
         for row in self.rows:
             text = "" if row.text is None or self._is_untouched(row) else row.text
             checked_text = text.strip(" \t\n") if is_json or row.is_json else text
@@ -126,7 +139,7 @@ class Draft:
         rows = {row.key: row for row in self.rows}
         for key, value in values.items():
             if key not in rows:
-                rows[key] = Row(key, key if key in self.base else None)
+                rows[key] = Row(key, origin=key if key in self.base else None)
                 self.rows.append(rows[key])
             elif note:
                 rows[key].note = note
@@ -153,7 +166,7 @@ class Draft:
         """Whether a row stands for this value. A row without a text stands for the value that the edit began with."""
         if row.text is None:
             return self._is_base(row.origin, value)
-        return canonical(row.value({})) == canonical(value)
+        return canonical(row.value(stored={})) == canonical(value)  # A row with a text needs no stored data.
 
     def rebase(self, stored: Mapping[str, Any]) -> None:
         """Take over the changes of others. Where both have changed a key, the typed value stays, with a note."""
@@ -162,20 +175,21 @@ class Draft:
         for row in self.rows:
             is_untouched = self._is_untouched(row)
             if row.origin in removed:
-                if is_untouched and row.key == row.origin:
+                if is_untouched and row.key == row.origin:  # This edit has not changed the row, so the removal wins.
                     continue
-                if row.text is not None:
+                if row.text is not None:  # The row has its own value, and becomes a new row.
                     row.origin = None
                 row.note = _REMOVED_BY_THEM
-            elif row.origin in changed and is_untouched:
+            elif row.origin in changed and is_untouched:  # Only the others have changed the value, so theirs wins.
                 row.text = None
                 row.is_json = needs_json(stored[row.origin])
             elif row.origin in changed:
                 row.note = _BOTH_CHANGED
-            if row.origin is None and row.key in added:
+            if row.origin is None and row.key in added:  # Both have added the same key.
                 row.origin = row.key
                 row.note = _BOTH_CHANGED
             rows.append(row)
+        # These keys have no row: the others have added them, or have changed them while this edit removed them.
         missing = (added | changed) - {row.origin for row in rows}
         for key in sorted(missing):
             note = _REMOVED_BY_ME if key in changed else ""
@@ -185,7 +199,7 @@ class Draft:
 
     def _is_untouched(self, row: Row) -> bool:
         try:
-            return row.text is None or self._is_base(row.origin, row.value({}))
+            return row.text is None or self._is_base(row.origin, row.value(stored={}))
         except ValueError:
             return False
 

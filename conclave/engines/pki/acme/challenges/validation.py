@@ -1,9 +1,13 @@
 """The queues of challenges that wait for validation, and the task that works on each queue.
 
+An order has an *authorization* for each of its names. The client proves such a name by a *challenge*, for example by serving
+a token under that name. The server validates the challenge in the background, with a `Prober` (`probes.py`).
+
 The queues are stored, so a new leader continues them. There are few of them, so that slow hosts cannot occupy all tasks of
 the mount and delay its CRLs. An account uses one queue of its group. Failures are retried (RFC 8555, section 8.2).
 
-`engines/pki/acme/limits.py` explains the *groups* of accounts; *strangers* are one of them.
+`engines/pki/acme/limits.py` explains the *groups* of accounts. The group `UNBOUND` has the *strangers*, whose accounts
+anybody can register.
 """
 
 import asyncio
@@ -39,6 +43,7 @@ STRANGER_LOOKUPS_MAX: Final = 8
 """Half of a mount's threads. A lookup blocks one until the resolver gives up, and strangers can name slow DNS servers."""
 
 type _Call = Callable[[Callable[[], Any]], Awaitable[Any]]
+"""Runs a blocking function in a thread, like `MountContext.call`."""
 
 
 class _Waiting(Struct, frozen=True, array_like=True, order=True):
@@ -54,6 +59,8 @@ class _Queue(Struct, frozen=True, array_like=True):
 
 
 class _Capacity(Struct, frozen=True):
+    """The settings of `_StrangerLookups`; `MountContext.resource` needs them as a struct."""
+
     count: int
 
 
@@ -102,14 +109,17 @@ async def run(ctx: MountContext, task: str) -> Step:
     current = settings.load(ctx)
     call: _Call = ctx.call
     if task.startswith(TASK + UNBOUND):
-        call = partial(ctx.resource("acme-lookups", _Capacity(STRANGER_LOOKUPS_MAX), _StrangerLookups).call, ctx)
+        # All queues of the strangers share this resource, and so its limit.
+        lookups = ctx.resource("acme-lookups", _Capacity(STRANGER_LOOKUPS_MAX), _StrangerLookups)
+        call = partial(lookups.call, ctx)
+    # The first use of `Prober` imports its module, which must not block the event loop.
     prober = await ctx.in_thread(lambda: _prober(current, call))
     problems = await together(_attempt(ctx, prober, each) for each in due)
     results = dict(zip(due, problems, strict=True))
 
     def record(step: MountContext) -> Response:
         still_waiting: list[_Waiting] = []
-        for waiting in _load(step, task):
+        for waiting in _load(step, task):  # Requests may have added challenges during the validation.
             if waiting not in results:
                 still_waiting.append(waiting)
                 continue
@@ -134,7 +144,8 @@ async def _attempt(ctx: MountContext, prober: Prober, waiting: _Waiting) -> Prob
         return Problem("unauthorized", "the authorization or its account is no longer valid, or ACME is disabled")
     proof = order.authorizations[waiting.position]
     try:
-        await prober.check(proof.challenge, proof.identifier.host, f"{proof.token}.{account.key.thumbprint}")
+        key_authorization = f"{proof.token}.{account.key.thumbprint}"  # RFC 8555, section 8.1
+        await prober.check(proof.challenge, proof.identifier.host, key_authorization)
     except Problem as problem:
         return problem
     except Exception:  # The edge of the libraries: one strange host must not stop its whole queue.
@@ -166,6 +177,7 @@ def _conclude(ctx: MountContext, waiting: _Waiting, problem: Problem | None) -> 
 
 
 def _pending(ctx: MountContext, waiting: _Waiting) -> Order | None:
+    """Return the order of a challenge; None if the order is gone, or the challenge's authorization is no longer pending."""
     order = ctx.storage.get(ORDERS + waiting.order_id, Order)
     if order is None or order.status_of(order.authorizations[waiting.position], ctx.now_ns) is not Status.PENDING:
         return None

@@ -3,9 +3,16 @@
     detached ─ bootstrap or join ─▶ taking part ─ removal ─▶ removed
        ▲ no identity in the log        ▲ start() finds the identity again
 
-The log environment contains this node's identity (`records.Identity`), unencrypted, so that a sealed node can take part.
-This module has only the transitions between these states; `components.py` has the components of a member,
-`cluster/replication/driver.py` its main loop.
+This module has only the transitions between these states. A node that takes part has the components of a member
+(`components.py`), and most methods here just call them. Their main loop is `cluster/replication/driver.py`.
+
+The node's *identity* (`Identity` in `membership/records.py`) is stored with its log, unencrypted, so that a sealed node can
+take part. It has these parts, among others:
+
+* The *incarnation* is a random id of the data directory.
+* The *Raft id* is the node's id as a member. It is 0 while the node is detached.
+* The node's certificate comes from the *authority*, the CA with whose certificates the members connect to each other.
+* The *seed* is the membership at the time of joining. It applies until the log has a newer one.
 
 A cluster starts with one entry that admits its founder, so the log contains the complete membership.
 """
@@ -101,6 +108,7 @@ WRITE_SECONDS_MAX: Final = 30.0
 """Time limit for storing this node's identity."""
 FOUNDING_TERM: Final = 1
 NO_HARD_STATE: Final = (0, 0, 0)
+"""The *hard state* of a new log. Raft stores these three numbers with its entries: term, vote and commit index."""
 
 TransportFactory = Callable[[Identity], Transport]
 """Creates the transport once this node has an identity."""
@@ -161,7 +169,7 @@ class Node(ClusterNode):
     ) -> None:
         self.health = Health()
         self.clocks = Clocks(node_id, runtime.clock, runtime.utc_now)
-        self.on_read_lease: Callable[[float, int], None] | None = None
+        self.on_read_lease: Callable[[float, int], None] | None = None  # Set from outside; see `ClusterNode`.
         self._node_id = node_id
         self._log = log
         self._state = state
@@ -177,11 +185,22 @@ class Node(ClusterNode):
         self._executor: ThreadPoolExecutor | None = None
         self._writer: Writer | None = None
         self._identity: Identity | None = None
-        self._part: Components | None = None
-        self._is_beginning = False
-        self._writing: set[asyncio.Future[None]] = set()
+        self._part: Components | None = None  # None unless this node takes part
+        self._is_storing_membership = False
+        self._writing: set[asyncio.Future[None]] = set()  # the waits of `_write`, which `_disk_failed` may cancel
         self._handlers: dict[Service, Handler] = {Service.APPLICATION: _not_serving, Service.MEMBER: _not_serving}
-        first = Announce(node_id, cluster_address, "", "", "", None, 0, 0, 0)
+        # An announcement is what a node regularly tells its peers about itself. So far, only name and address are known.
+        first = Announce(
+            node_id,
+            cluster_address,
+            api_address="",
+            version="",
+            hostname="",
+            is_sealed=None,
+            applied_index=0,
+            last_index=0,
+            last_term=0,
+        )
         self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
 
     @override
@@ -225,6 +244,7 @@ class Node(ClusterNode):
             log.info("finishing the installation of a snapshot")
             await self._write(job)
             identity = decode_identity(self._log.get_identity())
+        # Every release checks the version of the seed. Raising it keeps out older ones, which would misread new data.
         if identity.raft_id and (raised := with_seed_version(identity, PROTOCOL_MIN)) != identity:
             log.warning("an older release wrote this data directory, and can no longer open it")
             identity = raised
@@ -290,7 +310,7 @@ class Node(ClusterNode):
     @property
     @override
     def store_fault(self) -> str:
-        return ""
+        return ""  # Only a node on an external store has such faults.
 
     # -- Replica --
 
@@ -301,6 +321,7 @@ class Node(ClusterNode):
             return self._part.driver.node_state
         if self._identity is None or self._identity.raft_id == 0:
             return NodeState.DETACHED
+        # A member has no components if its log is corrupt, or if it has stopped. It then counts as a follower.
         return NodeState.REMOVED if self._identity.is_removed else NodeState.FOLLOWER
 
     @property
@@ -309,12 +330,16 @@ class Node(ClusterNode):
         part = self._part
         if part is None or not part.driver.leader:
             return None
-        return part.roster.peer(part.driver.leader, part.driver.leader, self._runtime.clock())
+        leader_id = part.driver.leader
+        return part.roster.peer(leader_id, leader=leader_id, now=self._runtime.clock())
 
     @property
     @override
     def term(self) -> int:
-        return self._part.driver.term if self._part is not None else self._log.hard_state[0]
+        if self._part is not None:
+            return self._part.driver.term
+        term, _vote, _commit_index = self._log.hard_state
+        return term
 
     @override
     def propose(self, data: bytes | OpenEntry) -> LogPosition:
@@ -337,7 +362,7 @@ class Node(ClusterNode):
     @property
     @override
     def redirect_address(self) -> str:
-        return ""
+        return ""  # Only a node on an external store has such an address.
 
     @override
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
@@ -404,7 +429,10 @@ class Node(ClusterNode):
     @property
     @override
     def committed_index(self) -> int:
-        return self._part.driver.commit_index if self._part is not None else self._log.hard_state[2]
+        if self._part is not None:
+            return self._part.driver.commit_index
+        _term, _vote, commit_index = self._log.hard_state
+        return commit_index
 
     @override
     async def look_for_cluster(self) -> None:
@@ -412,7 +440,7 @@ class Node(ClusterNode):
 
     @override
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
-        """Found a cluster.
+        """Found a cluster, and return the key of its new authority.
 
         Raises:
             JoinRejected: this node belongs to a cluster already.
@@ -446,9 +474,10 @@ class Node(ClusterNode):
         )
         transport = self._listening(identity)
         kind, data = encode_conf_change(change_for(ConfChangeKind.ADD_VOTER, member, version=PROTOCOL))
-        # The hard state is (term, vote, commit index), so this entry at index 1 is committed from the start.
-        first = Append((FOUNDING_TERM, 0, 1), [(FOUNDING_TERM, 1, int(kind), data)])
-        await self._begin(identity, transport, Reset(0, 0, NO_HARD_STATE, encode_identity(detached)), first)
+        # The hard state is (term, vote, commit index), so the first entry is committed from the start.
+        index = 1
+        first = Append(hard_state=(FOUNDING_TERM, 0, index), entries=[(FOUNDING_TERM, index, int(kind), data)])
+        await self._become_member(identity, transport, _empty_log(detached), first)
         watch = self._joined().driver.watch
         if not await watch.until(lambda: self.node_state is NodeState.LEADER, timeout_seconds=FOUNDING_SECONDS_MAX):
             raise NoQuorum("the only member of the new cluster did not become the leader; see its log")
@@ -498,7 +527,7 @@ class Node(ClusterNode):
             transport = self._listening(identity)
         except ssl.SSLError as error:
             raise JoinRejected(f"the certificate issued by the cluster does not match: {error}") from error
-        await self._begin(identity, transport, Reset(0, 0, NO_HARD_STATE, encode_identity(detached)))
+        await self._become_member(identity, transport, _empty_log(detached))
 
     def _listening(self, identity: Identity) -> Transport:
         """Return a transport for a new member. Its address may have been taken by others after the start of the process.
@@ -509,14 +538,14 @@ class Node(ClusterNode):
         """
         try:
             return self._connect(identity)
-        except ssl.SSLError:
+        except ssl.SSLError:  # It is a subclass of OSError, but says nothing about the address.
             raise
         except OSError as error:
             raise CannotListen(f"cannot listen for the other nodes: {error.strerror}") from error
 
-    async def _begin(self, identity: Identity, transport: Transport, *jobs: Job) -> None:
+    async def _become_member(self, identity: Identity, transport: Transport, *jobs: Job) -> None:
         """Write these jobs, then the identity: until that is stored, this node remains detached, and can try again."""
-        self._is_beginning = True
+        self._is_storing_membership = True
         try:
             for job in (*jobs, SaveIdentity(encode_identity(identity))):
                 await self._write(job)
@@ -526,7 +555,7 @@ class Node(ClusterNode):
         else:
             self._identity = identity
         finally:
-            self._is_beginning = False
+            self._is_storing_membership = False
         await self._take_part(identity, transport)
         self._machine.node_state_changed(self.node_state, self.term)
 
@@ -576,9 +605,10 @@ class Node(ClusterNode):
     # -- helpers --
 
     def _detached(self) -> Identity:
+        """Return the identity of a node that may found or join a cluster; otherwise raise `JoinRejected`."""
         if self._identity is None or self._identity.raft_id:
             raise JoinRejected("this node belongs to a cluster already; wipe its data directory first")
-        if self._is_beginning:
+        if self._is_storing_membership:
             raise JoinRejected("this node is already joining a cluster")
         return self._identity
 
@@ -626,6 +656,11 @@ class Node(ClusterNode):
         if is_final:
             for writing in self._writing:
                 writing.cancel()
+
+
+def _empty_log(detached: Identity) -> Reset:
+    """Return the job that empties the log, in which an interrupted founding may have left its entry."""
+    return Reset(index=0, term=0, hard_state=NO_HARD_STATE, identity=encode_identity(detached))
 
 
 async def _not_serving(_body: bytes, _caller: str) -> bytes:

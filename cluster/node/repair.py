@@ -2,13 +2,16 @@
 
     hold applying ▸ ask a member for a snapshot ▸ wait until the log has its entry ▸ fetch ▸ swap the state ▸ apply again
 
+That member is the *source*. Each node has both sides: `Repair.run` repairs its own state, and `Repair.respond` serves as a
+source. A state is *in doubt* if its node reports that it is corrupt, or that it disagrees with the states of other members.
+
 Rules enforced here:
 
 * Log, term and vote are not touched, and the node votes and acknowledges entries throughout. The snapshot is at a durable,
   committed entry of its own log, so either state fits that log after a crash.
 * The snapshot is not older than the applied state. So the keys of an unsealed node still open it.
-* Neither side copies a state that is in doubt. The source need not lead: this node may have the newest log, and then no
-  other can be elected while a third is down.
+* Neither side copies a state that is in doubt. The source need not be the leader. Suppose that this node has the newest
+  log of three members, and one of the others is down. The remaining member cannot be elected, but is the only source.
 * A node that has lost its state applies nothing and does not campaign until it has one.
 """
 
@@ -38,7 +41,8 @@ STEP_SECONDS_MAX: Final = 2.0
 CONTACT_SECONDS_MAX: Final = 2.0
 """A member that is silent for longer has missed an announcement, and is no source."""
 REFUSED_SECONDS: Final = 1.0
-"""Pause after no member had a usable snapshot. This node may campaign meanwhile, to bring them up to date."""
+"""Pause after asking the sources, because none may have had a usable snapshot. This node does not campaign during an
+attempt. In the pause it may, and as the leader it can then bring the sources up to date."""
 
 _DOUBTS: Final = frozenset({Check.STATE.label, Check.STATE_AGREEMENT.label})
 
@@ -52,7 +56,7 @@ class Repair:
     """Both sides of a repair on one node.
 
     Args:
-        replace: fetches a snapshot from a peer, and makes it the state.
+        replace: fetches a snapshot from the peer with this Raft id, and makes it the state.
         replacing: held while any snapshot replaces the state.
     """
 
@@ -89,6 +93,7 @@ class Repair:
             sources = self._sources() if self._schedule.is_due else []
             for source in sources:
                 async with self._replacing:
+                    # The repair may no longer be due after the wait for the lock, or after the previous source.
                     if self._schedule.is_due and not self._driver.is_halted:
                         await self._attempt(source)
             await asyncio.sleep(REFUSED_SECONDS if sources else POLL_SECONDS)
@@ -112,7 +117,7 @@ class Repair:
 
     async def _attempt(self, source: Peer) -> None:
         driver = self._driver
-        driver.applied.hold()
+        driver.applied.hold()  # Until `release`, this node applies no entries, and starts no campaign.
         try:
             snapshot = await self._request(source)
             if snapshot is not None:
@@ -126,12 +131,13 @@ class Repair:
             driver.halt(f"the state could not be replaced: {error}; restart this node")
         finally:
             driver.applied.release()
-            driver.schedule()
+            driver.schedule()  # Its next iteration applies the entries that have waited.
 
     async def _request(self, source: Peer) -> Snapshot | None:
         """Return a member's snapshot from which this node's log can continue; None if it has none."""
         driver = self._driver
-        body = msgpack.encode(driver.applied.log_index)
+        index_min = driver.applied.log_index  # This node's log cannot continue from an older snapshot.
+        body = msgpack.encode(index_min)
         offer = await self._rpcs.call(
             source.raft_id, driver.term, Service.STATE, body, timeout_seconds=2 * STEP_SECONDS_MAX
         )
@@ -139,6 +145,7 @@ class Repair:
             return None
         snapshot = msgpack.decode(offer, type=Snapshot)
         position = LogPosition(snapshot.meta.term, snapshot.meta.index)
+        # The source may be ahead, so wait until the snapshot's entry is durable in this node's log.
         is_usable = await driver.watch.until(
             lambda: driver.applied.can_skip_to(position), timeout_seconds=STEP_SECONDS_MAX
         )
@@ -147,7 +154,7 @@ class Repair:
     async def _copy(self, source: Peer, snapshot: Snapshot) -> None:
         fields = {"source": source.node_id, "index": snapshot.meta.index}
         log.info("repairing the state", extra=fields)
-        self._driver.resign()
+        self._driver.resign()  # This node may be the leader.
         try:
             await self._replace(source.raft_id, snapshot)
         finally:

@@ -1,6 +1,7 @@
 """Parses responses: Vault's envelope, and its errors.
 
-Pure. Only the fields of Vault's envelope are kept, in the order of Vault's command line.
+Pure. The *envelope* is the JSON object around a result, with fields such as `data`, `auth` and `warnings`. Only the fields
+that Vault's envelope has are kept, in the order in which Vault's command line prints them.
 """
 
 import re
@@ -29,6 +30,7 @@ _AUTH_FIELDS: Final = {
 _WRAP_FIELDS: Final = ("token", "accessor", "ttl", "creation_time", "creation_path", "wrapped_accessor")
 _WRAPPED: Final = re.compile(rb'"wrap_info":\s*\{')
 _ALWAYS_WRAPPED: Final = re.compile(r"(\A|/)sys/(wrapping/|replication/.*/secondary-token)")
+"""Paths that may respond with a wrapping token although the client has not asked for wrapping."""
 
 
 class HttpReply(NamedTuple):
@@ -115,8 +117,12 @@ def secret_of(response: dict[str, Any]) -> Secret:
 
 
 def held_request(path: str, body: bytes, *, wants_wrapping: bool) -> Held | None:
-    """Recognize the response of a control group. OpenBao's differs from a wrapped one only in that nobody asked for it."""
-    if not _WRAPPED.search(body):
+    """Return the error to raise if the server has *held* a request: stored it for an approval, instead of running it.
+
+    A control group in a policy causes that, and the response then has a wrapping token. Conclave marks such a response with
+    a warning. OpenBao does not, so its only sign is a wrapping token that the client has not asked for.
+    """
+    if not _WRAPPED.search(body):  # Most responses need not be parsed for this.
         return None
     response = json_object(body)
     if not response.get("wrap_info"):
@@ -173,10 +179,12 @@ def json_object(body: bytes) -> dict[str, Any]:
 def mount_in(path: str, reported: str) -> str:
     """Return the mount that sys/internal/ui/mounts/PATH has reported, without the namespace of the request.
 
-    If the path itself names a namespace, OpenBao reports the mount from the root namespace.
+    If the path itself names a namespace, OpenBao reports the mount from the root namespace. For example, a request in the
+    namespace "team/" asks about "app/secret/db". OpenBao reports "team/app/secret/", and the result is "app/secret/".
     """
     if f"/{reported}" in f"/{path}/":
         return reported
+    # Drop leading segments until the rest is the start of the path.
     for namespace_depth in range(1, reported.count("/")):
         mount = reported.split("/", namespace_depth)[-1]
         if f"{path}/".startswith(mount):

@@ -11,4 +11,5 @@ def backoff_seconds(
     `jitter`, from 0 to 1, takes up to a quarter off. It is random by default, so simulated code must pass it.
     """
     share = 1 - (random.random() if jitter is None else jitter) / 4
-    return min(first_seconds * 2.0 ** min(failures - 1, 32), longest_seconds) * share
+    doublings = min(failures - 1, 32)  # Without a limit, the power would overflow after very many failures.
+    return min(first_seconds * 2.0**doublings, longest_seconds) * share

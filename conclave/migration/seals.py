@@ -1,6 +1,8 @@
-"""The automatic seal of a snapshot, from the old server's `seal` block.
+"""Opens a snapshot of Vault or OpenBao that has an automatic seal, with the `seal` block of that old server's configuration.
 
+Such a seal has a *key service*, such as AWS KMS or an HSM, encrypt the root key. The stored result is a *blob* (`keys.py`).
 The clients of the key services are those of Conclave's own seals. Only the form of the stored values differs.
+
 Source: the blobs of OpenBao's go-kms-wrapping.
 """
 
@@ -63,7 +65,7 @@ class AutomaticSeal(Seal):
                 f'the snapshot has seal "{kind}", and recovery keys do not open it; '
                 "pass a file with that block of the old configuration as -seal-config"
             )
-        self._block = min(fitting, key=lambda block: block.disabled)
+        self._block = min(fitting, key=lambda block: block.disabled)  # the first enabled block, or else the first
         try:
             self._service = load_service(self._block)
         except SealFailed as error:
@@ -93,8 +95,13 @@ class AutomaticSeal(Seal):
         if isinstance(self._service, StaticKey):
             return aes_gcm_open(self._service.key_with_id(blob.key_id), blob.iv, blob.ciphertext)
         if isinstance(block, blocks.Pkcs11Seal):
-            label, _, key_id = blob.key_id.rpartition(":") if blob.key_id else (block.key_label, "", block.key_id)
-            method = "gcm" if blob.iv else block.rsa_oaep_hash
+            # The blob names its key as "LABEL:ID", and Conclave's seal expects "METHOD:ID:LABEL".
+            if blob.key_id:
+                label, _, key_id = blob.key_id.rpartition(":")
+            else:
+                label = block.key_label
+                key_id = block.key_id
+            method = "gcm" if blob.iv else block.rsa_oaep_hash  # AES-GCM has an IV, and RSA-OAEP has none.
             return self._decrypt(blob.iv + blob.ciphertext, f"{method}:{key_id.removeprefix('0x')}:{label}")
         if isinstance(block, blocks.AzureSeal):
             key = self._decrypt(_raw(blob.wrapped_key), f"{block.key_name}/{blob.key_id}")
@@ -108,5 +115,5 @@ class AutomaticSeal(Seal):
 
 
 def _raw(wrapped_key: bytes) -> bytes:
-    """Older versions store Azure's wrapped key in base64."""
+    """Return Azure's wrapped key as bytes. Older versions of the old server store it in Base64."""
     return urlsafe_b64decode(wrapped_key) if _BASE64_URL.fullmatch(wrapped_key) else wrapped_key

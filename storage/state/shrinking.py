@@ -1,6 +1,7 @@
 """Shrinks a state's file at the start of a node. LMDB reuses free pages, but never returns them to the file system.
 
-The records are copied into an installation, which replaces the state like a snapshot. So a crash leaves one of the two.
+The records are copied into an *installation*: a new state that is built in another directory, and then replaces the old
+one, as a snapshot from another member does (`store.py`). So a crash leaves either the old state or the complete copy.
 """
 
 import contextlib
@@ -16,11 +17,11 @@ log = logging.getLogger(__name__)
 
 FREE_BYTES_MIN: Final = 8 << 20
 FREE_SHARE_MIN: Final = 0.5
-"""With less free space in the file, a copy is not worth a slower start."""
+"""Unless the file's free space reaches both limits, a copy is not worth a slower start."""
 RESERVE_BYTES: Final = 1 << 20
 """Disk space that a copy needs beyond its records."""
 BATCH_BYTES: Final = 4 << 20
-"""Records that are written in one transaction."""
+"""The size of the records that are written in one transaction."""
 
 
 def shrink(state: LmdbState) -> None:
@@ -32,13 +33,18 @@ def shrink(state: LmdbState) -> None:
     file = state.directory / LMDB_FILE
     size_bytes = file.stat().st_size
     used_bytes = state.used_bytes
-    if size_bytes - used_bytes < max(FREE_BYTES_MIN, FREE_SHARE_MIN * size_bytes) or state.applied_record.staging_since:
+    free_bytes = size_bytes - used_bytes
+    if free_bytes < max(FREE_BYTES_MIN, FREE_SHARE_MIN * size_bytes):
         return
-    state.discard_installation()
+    # A restore is under way, and has staged records in a second table. The copy would have only the live table.
+    if state.applied_record.staging_since:
+        return
+    state.discard_installation()  # An earlier run of the node may have left an unfinished one.
     if problem := _write_copy(state, used_bytes + RESERVE_BYTES):
         state.discard_installation()
         log.warning("cannot shrink the state file", extra={"reason": problem})
         return
+    # `is_copy` marks a state that came from another member, and has not yet matched those of all members. The mark must stay.
     state.install(is_copy=state.is_copy)
     log.info("shrank the state file", extra={"before_bytes": size_bytes, "after_bytes": file.stat().st_size})
 
@@ -56,14 +62,15 @@ def _write_copy(state: LmdbState, needed_bytes: int) -> str:
 
 
 def _copy(reader: StateReader, installer: StateInstaller) -> None:
+    # An installer stores a `progress`, from which an interrupted transfer continues. This copy starts anew, and needs none.
     batch = []
     size_bytes = 0
     for key, value in reader.pairs():
         batch.append((key, value))
         size_bytes += len(key) + len(value)
         if size_bytes >= BATCH_BYTES:
-            installer.put(batch, b"")
+            installer.put(batch, progress=b"")
             batch = []
             size_bytes = 0
-    installer.put(batch, b"")
-    installer.complete(reader.applied, b"")
+    installer.put(batch, progress=b"")
+    installer.complete(reader.applied, progress=b"")

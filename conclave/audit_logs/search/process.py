@@ -1,7 +1,8 @@
-"""The child process that searches a node's file devices: a `Task` on stdin, and a `Found` on stdout.
+"""The child process that searches the logs of a node's `file` audit devices: a `Task` on stdin, and a `Found` on stdout.
 
 It is a process because a thread would compete with the event loop for the interpreter's lock. The messages in the result go
-to the client, and name the device and the node, but never a file on the server.
+to the client, and name the device and the node, but never a file on the server. Each says why the result may be incomplete.
+`Scanner.note` builds it from a subject, "The log of device … on node …", and the rest of the sentence.
 """
 
 import os
@@ -27,7 +28,7 @@ class Task(Struct, frozen=True):
 
     query: Query
     node_id: str
-    files: dict[str, str]  # by the paths of their devices
+    files: dict[str, str]  # the current log file of each device, by the device's path
     deadline: float  # of `time.monotonic`, which processes share
 
 
@@ -44,13 +45,15 @@ def search_devices(task: Task) -> Found:
             scanner.note(f"cannot be read: {error.strerror}")
         parts.append(scanner.found())
     rows = Rows(task.query)
-    for row in (row for part in parts for row in part.rows):
-        row.node = task.node_id
-        rows.add(row, is_copy=True)
+    for part in parts:
+        for row in part.rows:
+            row.node = task.node_id
+            rows.add(row, is_copy=True)  # Several devices may have logged the same request, which must count once.
     return rows.found_in(parts)
 
 
 def _scan_files(scanner: Scanner, current: Path, since_ns: int) -> None:
+    """Scan a log file and its rotations, the newest first, as far back as `since_ns`."""
     files = _rotations(current)
     if current not in files:
         scanner.note("is not a regular file, or was moved")
@@ -58,11 +61,13 @@ def _scan_files(scanner: Scanner, current: Path, since_ns: int) -> None:
         try:
             with file.open("rb") as stream:
                 status = os.fstat(stream.fileno())
-                scanner.scan(LogFile(file.name, stream), "one file")
+                scanner.scan(LogFile(file.name, stream), label="one file")
         except (PermissionError, FileNotFoundError) as error:
             scanner.note(f"cannot be read in one file: {error.strerror}")
             continue
-        if status.st_size and status.st_mtime_ns < since_ns:  # One earlier file shows that the period is covered.
+        # This file has only records from before the period. It was still scanned, because its records show the scanner
+        # that the log covers the start of the period. An empty file cannot show that.
+        if status.st_size and status.st_mtime_ns < since_ns:
             break
     if _rotations(current) != files:
         scanner.note("was rotated during the search; search again")
@@ -77,4 +82,5 @@ def _rotations(current: Path) -> dict[Path, int]:
 
 if __name__ == "__main__":
     os.nice(NICENESS)
-    sys.stdout.buffer.write(msgpack.encode(search_devices(msgpack.decode(sys.stdin.buffer.read(), type=Task))))
+    received = msgpack.decode(sys.stdin.buffer.read(), type=Task)
+    sys.stdout.buffer.write(msgpack.encode(search_devices(received)))

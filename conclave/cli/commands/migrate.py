@@ -43,7 +43,7 @@ class MigrationError(CommandError):
         "max-parallel",
         "The limit of simultaneous writes to the destination; more than 4 are never used.",
         Kind.INTEGER,
-        10,
+        default=10,
     ),
     Flag("reset", "Vault's flag; it is rejected, because a migration leaves no lock.", Kind.BOOLEAN),
     Flag("start", "Vault's flag; it is rejected, because a migration copies all records or none."),
@@ -74,6 +74,7 @@ def migrate(call: Call) -> int:
 
 
 def _options(call: Call) -> tuple[Path, str, int]:
+    """Check the flags, and return the configuration file, the log level, and the limit of simultaneous writes."""
     flags = call.flags
     if flags.boolean("reset"):
         raise UsageError(_NO_RESET)

@@ -68,21 +68,21 @@ def run(call: Call) -> int:
     return native.exit_code(code)
 
 
-def _exit(number: int) -> None:
-    sys.exit(128 + number)
+def _exit(signal_number: int) -> None:
+    sys.exit(128 + signal_number)  # Shells report this code for a process that a signal has ended.
 
 
 def _sources(call: Call) -> Sources:
-    allowed = ",".join(call.flags.strings("allow")).split(",")
+    """Return the object that reads the secrets, keeps their leases, and turns them into variables."""
+    allowed = ",".join(call.flags.strings("allow")).split(",")  # Each -allow may have several names.
     templates = [VariableTemplate(text, allowed) for text in call.flags.strings("template")]
-    bulk_settings(call.client.settings)
+    bulk_settings(call.client.settings)  # This rejects flags that only fit a single request, such as -wrap-ttl.
     return Sources(call.client, allowed, call.warn, templates)
 
 
 def _run_program(call: Call, sources: Sources, watch_seconds: float) -> int:
-    environment = inherited(
-        original(call.environment), call.client.settings, passes_token=call.flags.boolean("pass-token")
-    )
+    own_environment = original(call.environment)  # without the variable that Python may have added
+    environment = inherited(own_environment, call.client.settings, passes_token=call.flags.boolean("pass-token"))
     masks = call.flags.boolean("mask")
     # With nothing to supervise, the program replaces this process. `become` returns only on a system that cannot do that.
     if not (masks or watch_seconds or sources.lease_ids):
@@ -97,4 +97,6 @@ def _watch_seconds(call: Call) -> float:
     seconds = call.flags.integer("interval") / NANOSECONDS
     if call.flags.is_given("interval") and not (watches and seconds >= WATCH_SECONDS_MIN):
         raise UsageError(f"-interval needs -watch, and must be at least {WATCH_SECONDS_MIN}s")
-    return (seconds or WATCH_SECONDS) if watches else 0
+    if not watches:
+        return 0
+    return seconds or WATCH_SECONDS

@@ -1,6 +1,8 @@
 """The steps of `operator import SNAPSHOT`, with its prompts. `conclave/migration/` does the work.
 
-The order spares the holders of the shares: everything that can fail without them is checked first.
+The command decrypts a snapshot of Vault or OpenBao, the *old server*, and sends its records to a Conclave cluster. That needs
+the old server's key shares or its automatic seal, and the key shares of each namespace with its own seal. Several people may
+have to enter those shares. So everything that can fail without the shares is checked first.
 """
 
 from collections.abc import Sequence
@@ -34,7 +36,7 @@ def run_import(call: Call) -> int:
         raise UsageError(f"This command does not support the -format={call.format} option.")
     if call.client.settings.namespace.strip("/") not in ("", "root"):
         raise UsageError("A snapshot is imported into the root namespace; remove -namespace, or its variable.")
-    share_interpreter()  # with the thread that unpacks the file
+    share_interpreter()  # A thread unpacks the file, so let threads take turns more often.
     transfer = Transfer(call.client, call.stderr, is_dry=call.flags.boolean("dry-run"))
     try:
         with doing(FAILURE):
@@ -52,7 +54,8 @@ def _import(call: Call, keys: _OldKeys, transfer: Transfer) -> tuple[str, dict[s
     """Run the import, and return the heading of the report, and the report.
 
     A cluster imports only one snapshot; `imported` describes an earlier import, if there was one. Repeating that import
-    returns its report, and any other snapshot is rejected. The Raft indexes are compared first, which needs no key shares.
+    returns its report, and any other snapshot is rejected. A snapshot is identified by its Raft index and its cluster's id.
+    The indexes are compared first, because that needs no key shares.
     """
     with reading(call, call.argument(0)) as file, open_archive(file) as archive:
         imported = transfer.check_server().imported
@@ -76,7 +79,7 @@ def _import(call: Call, keys: _OldKeys, transfer: Transfer) -> tuple[str, dict[s
 
 
 def _second_import(imported: Imported) -> ServerError:
-    """The server would reject it, too, but only after the shares were entered and the records sent."""
+    # The server would reject a second snapshot, too, but only after the shares were entered and the records sent.
     return ServerError(
         f"this cluster has already imported another snapshot, at {printable(imported.time)}; "
         "use a new cluster, or restore a snapshot of this one from before that import"
@@ -84,6 +87,7 @@ def _second_import(imported: Imported) -> ServerError:
 
 
 def _checked(call: Call, archive: Archive) -> Snapshot:
+    """Return the archive's snapshot. Its constructor checks the file, which needs no keys."""
     with closing(Progress(call.stderr)) as progress:
         return Snapshot(
             archive, lambda: progress.show("Checking the snapshot", archive.position_bytes, archive.size_bytes)
@@ -91,28 +95,35 @@ def _checked(call: Call, archive: Archive) -> Snapshot:
 
 
 class _OldKeys:
-    """The keys of the source, from the files that the flags name, or from prompts."""
+    """The keys of the old server, from the files that the flags name, or from prompts."""
 
     def __init__(self, call: Call) -> None:
         self._call = call
         self._shares_file = call.flags.text("unseal-keys-file")
         self._seal_file = call.flags.text("seal-config")
-        self._files = {_namespace_path(path): file for path, file in call.flags.pairs("namespace-keys-file").items()}
+        self._namespace_files = {
+            _namespace_path(path): file for path, file in call.flags.pairs("namespace-keys-file").items()
+        }
         self._skipped = {_namespace_path(path) for path in call.flags.strings("skip-namespace")}
         self._shares: dict[str, list[bytes]] = {}  # by the path of the namespace; "" is the old server itself
 
     def read_files(self) -> None:
-        files = self._files | ({"": self._shares_file} if self._shares_file else {})
+        """Read the files with key shares. Call it before `seal` and `open_namespaces`."""
+        files = dict(self._namespace_files)
+        if self._shares_file:
+            files[""] = self._shares_file
         self._shares = {path: read_shares(Path(file).expanduser()) for path, file in files.items()}
 
     def seal(self, config: SealConfig) -> Seal:
+        """Return the seal that opens a snapshot with this configuration. It may prompt for key shares."""
         if config.has_shares:
             if self._seal_file and not self._shares_file:
                 raise Unreadable("the snapshot has key shares, not an automatic seal; remove -seal-config")
             return ShareSeal(self._shares_of("", config.threshold), config.threshold)
 
         if not self._seal_file:
-            return AutomaticSeal(config.type, ())
+            # Without any blocks, this raises `Unreadable`, with advice for the seal's type.
+            return AutomaticSeal(config.type, configured=())
         blocks, warnings = read_seal_blocks(Path(self._seal_file).expanduser(), self._call.environment)
         for warning in warnings:
             self._call.warn(f"WARNING! {warning}")
@@ -125,7 +136,7 @@ class _OldKeys:
         """
         found = snapshot.open_namespaces(self._shares_of, self._skipped)
         below_skipped = tuple(self._skipped & found)
-        for path in sorted((self._skipped | self._files.keys()) - found):
+        for path in sorted((self._skipped | self._namespace_files.keys()) - found):
             if not path.startswith(below_skipped):
                 raise Unreadable(f"the snapshot has no namespace {path}")
 

@@ -1,4 +1,8 @@
-"""The result of `setup`: what the operator must keep, and the next command."""
+"""The result of `setup`: what the operator must keep, and the next command.
+
+`node.progress` is what `setup` remembers between its runs (`setup/progress.py`). It has an `admission` if the node was
+invited into an existing cluster, and an `admin`, the name of the first administrator, if `setup` has founded a cluster.
+"""
 
 from typing import Any
 
@@ -8,17 +12,18 @@ from conclave.config.addresses import join
 
 
 def document(node: Node) -> dict[str, Any]:
+    """Return the result for `-format=json`. This also registers the node as a named server (`conclave servers`)."""
     progress = node.progress
     status = node.status()
     authority = node.client().read("sys/tls/ca") if progress.is_tls_managed and status["initialized"] else None
     if not status["initialized"]:
-        following = node.command("backup restore", "URL")
+        next_command = node.command("backup restore", "URL")
     elif status["sealed"]:
-        following = node.command("operator unseal", "-migrate" if status.get("migration") else "")
+        next_command = node.command("operator unseal", "-migrate" if status.get("migration") else "")
     elif progress.admission:
-        following = "conclave status -cluster"
+        next_command = "conclave status -cluster"
     else:
-        following = node.command("operator invite", "ADDRESS...")
+        next_command = node.command("operator invite", "ADDRESS...")
     return {
         "changed": node.is_changed,
         "address": progress.address,
@@ -29,7 +34,7 @@ def document(node: Node) -> dict[str, Any]:
         "config": str(node.machine.config),
         "ca_cert": progress.ca_file,
         "ca_fingerprint": authority.data["fingerprint"] if authority and authority.data else "",
-        "next_command": following,
+        "next_command": next_command,
     }
 
 
@@ -40,7 +45,7 @@ def show(node: Node) -> None:
     if found["sealed"]:
         for warning in node.status().get("warnings", ()):
             call.warn(f"Warning: {warning}")
-    if show_document(call, found):
+    if show_document(call, found):  # It has printed JSON or YAML.
         return
     if not found["initialized"]:
         state = "empty"
@@ -63,12 +68,13 @@ def _show_what_to_keep(node: Node, fingerprint: str) -> None:
     call = node.call
     progress = node.progress
     status = node.status()
+    threshold = status["t"]
     call.out("Keep:")
     if status.get("recovery_seal"):
         call.out("* The seal's key. Without it, the data and its backups are lost.")
-        call.out(f"* The recovery keys, each with another person. A new root token needs {status['t']}.")
+        call.out(f"* The recovery keys, each with another person. A new root token needs {threshold}.")
     else:
-        call.out(f"* The key shares, each with another person. A node needs {status['t']} after each start.")
+        call.out(f"* The key shares, each with another person. A node needs {threshold} after each start.")
         call.out("  With fewer, the data and its backups are lost.")
     if progress.keys_file:
         call.out(f"  They were written to {progress.keys_file}. Move that file off this machine.")

@@ -1,6 +1,12 @@
-"""The audit device `socket`: a buffer (`stream.py`) accepts each record, or the device has failed.
+"""The audit device `socket`, which sends each record to a *reader*: the program at a TCP, UDP or Unix socket.
 
-This never blocks on a reader, and on connecting for 40 ms at most.
+Records are written on the event loop. So this never blocks on a reader, and on connecting for 40 ms at most:
+
+* A TCP or Unix connection is a `LineStream` (`stream.py`), which buffers what the reader has not taken yet. A record counts
+  as written once that buffer has accepted it. Otherwise the write fails.
+* A thread connects. If it is not done in time, the write fails, but the attempt goes on for a later record.
+
+`DeviceBusy` is the kind of `DeviceFailed` that does not count as a fault of the device yet.
 """
 
 import contextlib
@@ -28,7 +34,7 @@ PORT_MAX: Final = 65_535
 
 
 class Line(Protocol):
-    """A connection to a reader."""
+    """A connection to a reader: a `LineStream`, or a plain socket for UDP."""
 
     def send(self, data: bytes) -> int:
         """Accept all bytes; OSError if that is impossible."""
@@ -72,21 +78,21 @@ class SocketDevice(Device):
         self._patience_seconds = patience_seconds
         self._write_seconds = write_seconds
         self._clock = clock
-        self._left_alone_until = 0.0
-        self._line: Line | None = None
+        self._reconnect_at = 0.0  # after a failed attempt, the earliest time of the next one
+        self._connection: Line | None = None
         self._streams: list[LineStream] = []  # also closed ones whose data is still waiting
-        self._attempt: Future[Line] | None = None
-        self._attempt_seconds = 0.0  # when it began
+        self._attempt: Future[Line] | None = None  # to connect; kept until `_connected` has taken its result
+        self._attempt_began_at = 0.0
 
     @override
     def write(self, line: bytes) -> None:
         self._check_reader()
         data = self._prefix + line
         for is_last_attempt in (False, True):  # A failed connection is replaced once.
-            if self._line is None:
-                self._line = self._connected(may_wait=True)
+            if self._connection is None:
+                self._connection = self._connected(may_wait=True)
             try:
-                self._line.send(data)
+                self._connection.send(data)
             except OSError as error:
                 self.close()
                 if is_last_attempt:
@@ -97,52 +103,53 @@ class SocketDevice(Device):
     @override
     def check(self, *, has_failed: bool) -> None:
         self._check_reader()
-        if isinstance(self._line, LineStream) and self._line.is_broken:
+        if isinstance(self._connection, LineStream) and self._connection.is_broken:
             self.close()
-        if self._line is None:
-            self._line = self._connected(may_wait=False)
+        if self._connection is None:
+            self._connection = self._connected(may_wait=False)
 
     def _check_reader(self) -> None:
-        """Fail while the reader is paused. Its kernel would accept a new connection, and records that nobody reads."""
+        # A stream has stalled if its reader has accepted nothing for `write_seconds`, as when that process is paused.
+        # Reconnecting would hide the fault: the reader's kernel would accept the connection, and records that nobody reads.
         if any(each.stall_count and each.is_behind for each in self._streams):
             raise DeviceFailed("the reader of the audit socket accepts no data")
 
     def _connected(self, *, may_wait: bool) -> Line:
         """Return a new connection if it is ready soon enough; otherwise the next record may use it."""
         if self._attempt is None:
-            if self._clock() < self._left_alone_until:
+            if self._clock() < self._reconnect_at:
                 raise DeviceFailed("the audit socket was unreachable a moment ago")
             self._streams = [each for each in self._streams if each.is_behind]
             if len(self._streams) >= STREAMS_MAX:
                 raise DeviceBusy("the reader of the audit socket is too slow")
             self._attempt = _begin_to_connect(self._address, self._kind, self._write_seconds)
-            self._attempt_seconds = self._clock()
+            self._attempt_began_at = self._clock()
         attempt = self._attempt
-        age_seconds = self._clock() - self._attempt_seconds
-        if may_wait:
-            wait([attempt], self._patience_seconds - age_seconds)
+        age_seconds = self._clock() - self._attempt_began_at
+        if may_wait:  # The patience counts from the start of the attempt, so that not every record waits anew.
+            wait([attempt], timeout=self._patience_seconds - age_seconds)
         if not attempt.done():
             failure = DeviceFailed if age_seconds > self._write_seconds else DeviceBusy
             raise failure("the audit socket is still being connected")
         self._attempt = None
         try:
-            line = attempt.result()
+            connection = attempt.result()
         except OSError as error:
-            self._left_alone_until = self._clock() + RECONNECT_SECONDS
+            self._reconnect_at = self._clock() + RECONNECT_SECONDS
             raise DeviceFailed(f"cannot connect to the audit socket: {error.strerror or error}") from error
-        if isinstance(line, LineStream):
-            self._streams.append(line)
-        return line
+        if isinstance(connection, LineStream):
+            self._streams.append(connection)
+        return connection
 
     @override
     def close(self) -> None:
         if self._attempt is not None:
             self._attempt.add_done_callback(_discard)
             self._attempt = None
-        if self._line is not None:
+        if self._connection is not None:
             with contextlib.suppress(OSError):
-                self._line.close()
-            self._line = None
+                self._connection.close()
+            self._connection = None
 
 
 def _begin_to_connect(address: str, kind: str, write_seconds: float) -> Future[Line]:

@@ -7,16 +7,22 @@ A request arrives as a `Target`: its path in the normal spelling, and the other 
 3. `other_routes.py` finds the rules at other routes that have a say.
 4. Each of these rules must permit the request: see `_Request`.
 
-Grants take no part in these steps. `grants.py` says where they stand in for the rule of step 2, and where they add an
-approval.
+A *grant* is a record that gives somebody one level of access, such as `read`, at one path. Grants take no part in these
+steps. `grants.py` says where they stand in for the rule of step 2, and where they add an approval.
 
 The policy `root` skips all steps. A few routes, such as search, need no rule (`is_granted`).
 
-The names of the principles are in bold. In their examples, one token has all policies that are named so far, and
-`tests/core/policy/test_examples.py` sends its requests. "With approval" is a control group for all operations.
+The docstrings of this package state the principles of a decision in bold, each with an example. In an example, one token has
+all policies that are named so far, and `tests/core/policy/test_examples.py` sends its requests. "With approval" is a control
+group for all operations: a request waits until other people have approved it.
 
 A *written* rule is one of a policy, unlike the rules of a grant. A rule has a *zero expiration* if its `expiration` is 0 or
-before 1970; see `ZERO_TIME_NS` in `rules.py`.
+before 1970; see `ZERO_TIME_NS` in `rules.py`. That may mean "never" or "long ago", so such a rule restricts but grants
+nothing.
+
+A *guard* is a rule that restricts: it denies, demands an approval, or has a condition on parameters or wrapping. An *included
+write* is one that a request causes at another route: kv's `rotate/a` writes `data/a`. The *whole* path of a request starts at
+the token's namespace, as the paths of its rules do.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -57,7 +63,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     is_root: bool
     since_ns: int  # the last expiry of a rule or policy
     expires_ns: int  # the next one; 0: none
-    ahead_ns: int | None  # that of `compile`, if there is any expiry
+    ahead_ns: int | None  # the cluster's time minus the wall clock at `compile`; None if there is no expiry
     grants: GrantRules | None = None
     prefix: str = ""  # see `below`
 
@@ -77,6 +83,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         """
         rules, restrictions, expiries = current_rules(policies, fill, now_ns, ahead_ns)
         ordinary = None
+        # The restrictions are the rules with a zero expiration. `_deciding` needs a set with them, and one without.
         if restrictions.by_path:
             restrictions.extend(rules)
             ordinary = RuleSet(rules)
@@ -85,6 +92,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         since_ns = max((each for each in expiries if each <= now_ns), default=0)
         expires_ns = min((each for each in expiries if each > now_ns), default=0)
         written = RuleSet(rules)
+        # A grant arrives as a policy whose `grant` is set. Those count that have rules, and have not expired.
         held = [each for each in policies if each.grant and each.grant.rules and not 0 < each.expires_ns <= now_ns]
         grants = GrantRules(written, held) if held else None
         return cls(written, ordinary, is_root, since_ns, expires_ns, ahead_ns if expiries else None, grants)
@@ -120,6 +128,8 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     ) -> Permissions | None:
         """Return the deciding rule if the request is permitted; None if it is denied, or lacks an approval.
 
+        A request that needs no rule (`is_granted`) and has none gets `NOTHING`, the empty permissions.
+
         Args:
             path: without the version prefix; for a listing, with or without a trailing slash.
             operation: the requested one; UPDATE becomes CREATE if `exists` returns False.
@@ -128,7 +138,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
             exists: tells whether a write would update, None if there is no difference; called only if the matching rule
                 distinguishes the two.
             wrap_ttl_seconds: the requested lifetime of the wrapping token; None without wrapping.
-            is_granted: whether the operation needs no capability; `deny` and conditions still apply.
+            is_granted: whether the operation needs no capability; `deny` and conditions still apply. Unrelated to grants.
             is_approved: whether to permit an operation that a control group guards.
 
         Raises:
@@ -169,7 +179,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         if self.grants is None:
             return self._deciding(path)
         effect = self.grants.effect(self.prefix + path if isinstance(path, str) else self._whole(path))
-        if operation not in effect.judging:
+        if operation not in effect.judging:  # `judging` caches the results for all paths that share this effect.
             effect.judging[operation] = effect.rule_for(operation, self._deciding(path))
         return effect.judging[operation]
 
@@ -193,11 +203,13 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return max(ends_ns) if all(ends_ns) else 0
 
     def control_group(self, path: str | Target, operation: Operation) -> ControlGroup | None:
-        """Return the factors that guard an operation, whether or not it is permitted; None if there are none."""
+        """Return the approvals that an operation needs at all its routes, whether or not it is permitted; None for none."""
         target = as_target(path).of(operation)
         found = None if self.is_root else self.rule_for(target, operation)
         if found is None:
             return None
+        # At another route, the request may count as another operation. So the control groups are collected by operation, and
+        # each contributes only what it demands for that operation.
         groups = {operation: found.control_group}
         for other, guard in self.guards(target, operation):
             meant = other.operation or operation
@@ -228,6 +240,8 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         if self.grants is None:
             return found
         is_added = self.is_added(target, target.operation or operation)
+        # `_guards_with_grants` yields the rules for an operation that comes from grants alone, and for each route that
+        # `needs_grant`. So the rules in `found` are left out in these two cases.
         written = [] if is_added else [(route, rule) for route, rule in found if not route.needs_grant]
         return [*written, *self._guards_with_grants(self.grants, whole, operation, is_added=is_added)]
 
@@ -245,10 +259,13 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     def _guards_with_grants(
         self, grants: GrantRules, whole: Target, operation: Operation, *, is_added: bool
     ) -> Iterator[tuple[Target, Covering]]:
-        """A grant permits a rotation only where the data may be written, so that a more specific rule there limits it."""
+        """Yield the other routes with their rules, for a token with grants; `is_added`: grants alone give the operation."""
         for route in whole.others() if whole.others else ():
             there = route.of(operation)
             is_included_write = route.operation is not None
+            # Here the included write must itself be permitted, by a written rule or by a grant. For example, a grant permits
+            # kv's `rotate/a` only where `data/a` may be written, so that a more specific rule at `data/a` limits it.
+            # `there` is a whole path already, so the prefix must not be added again.
             if route.needs_grant or (is_added and is_included_write):
                 rule = structs.replace(self, prefix="").rule_for(there, route.operation or operation)
                 covering = next(iter(self.rules.covering(there)), _NO_RULE)
@@ -259,6 +276,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
                 yield route, approval
 
     def _may_be_guarded(self, target: Target, operation: Operation, *, needs_sudo: bool) -> bool:
+        # This is a shortcut. False means that no rule at another route can deny, so those routes need not be worked out.
         if self.grants is not None:
             return True
         needed = {operation.value, "sudo"} if needs_sudo else {operation.value}
@@ -357,7 +375,10 @@ class _Request(Struct, gc=False):
     is_approved: bool
 
     def is_permitted_by(self, rule: Permissions, in_rule: Collection[str] = (), route: Target = _OWN_ROUTE) -> bool:
-        """**A rule must grant the operation, and all its conditions must hold.** `in_rule` is for `parameters_fit`.
+        """**A rule must grant the operation, and all its conditions must hold.** Tell whether that is so for this request.
+
+        `in_rule` has the placeholders that the rule's path includes; `_is_permitted_at_all_routes` explains why. `route` is
+        the other route at which the rule was found, if it is not a rule of the request's own route.
 
         Example:
             policy a: update on kv/data/app/*; read on kv/data/pay/* with approval
@@ -366,11 +387,12 @@ class _Request(Struct, gc=False):
         """
         granted = rule.capabilities
         operation = route.operation or self.operation
-        if ("create" in granted) != ("update" in granted) or rule.control_group is not None:  # else it needs no lookup
+        # Telling a creation from an update costs a lookup, so it is done only if the rule may treat them differently.
+        if ("create" in granted) != ("update" in granted) or rule.control_group is not None:
             operation = route.operation or self.exact_operation()
         if "deny" in granted or not (self.is_granted or operation in granted):
             return False
-        if rule.is_plain:
+        if rule.is_plain:  # It has no conditions.
             return True
         if rule.control_group is not None and rule.control_group.of(operation) and not self.is_approved:
             return False

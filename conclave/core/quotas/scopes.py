@@ -1,10 +1,16 @@
 """The scopes of quotas: which one of several quotas applies to a request. Pure.
 
-Only the narrowest quota applies: that of a login's role, of the path, of a prefix (`secret/data/*`), of the mount
-(`secret/`), of the namespace (`team/`), or an inheritable one from above. Paths start at the root namespace.
+A quota's *scope* is its path and its role. Only the narrowest quota applies: that of a login's role, of the path, of a
+prefix (`secret/data/*`), of the mount (`secret/`), of the namespace (`team/`), or an inheritable one from above. Paths
+start at the root namespace.
 
 Quotas are indexed by `scope_of`, in memory (`Scopes`) or in storage (`table.py`). A request looks up the scopes that could
 include it, so its cost follows the length of its path, not the number of quotas.
+
+A path that ends with "/" or "*" is *open*: it includes longer paths. An index keeps the lengths of its open paths, and a
+request tries only those. With quotas on `secret/` and `secret/data/a*`, they are 14 and 7. For `secret/data/app`,
+`narrowest` looks up the path itself, then `secret/data/a*`, and would go on to `secret/`.
+
 Source: Vault's page "Resource quotas".
 """
 
@@ -102,11 +108,12 @@ class Scopes[Q: Scoped]:
     """Quotas of one kind, indexed in memory. Of several with one scope, the last by name applies."""
 
     def __init__(self, quotas: Iterable[Q] = ()) -> None:
-        self._applied: dict[Scope, Q] = {}
-        self._by_scope: dict[Scope, dict[str, Q]] = {}
-        self._by_lower_case: dict[str, dict[str, Q]] = {}  # quotas whose paths have capitals, by path and name
-        self._length_counts: Counter[int] = Counter()
-        self._lengths: list[int] = []
+        self._applied: dict[Scope, Q] = {}  # the one quota that applies in each scope
+        self._by_scope: dict[Scope, dict[str, Q]] = {}  # all quotas, by scope and name
+        # The quotas whose paths have capitals, by the path in lower case and by name.
+        self._by_lower_case: dict[str, dict[str, Q]] = {}
+        self._length_counts: Counter[int] = Counter()  # the number of quotas with each `open_length`
+        self._lengths: list[int] = []  # the `lengths` for `narrowest`
         self._role_count = 0
         for quota in quotas:
             self.add(quota)
@@ -121,8 +128,10 @@ class Scopes[Q: Scoped]:
     ) -> Q | None:
         """Return the quota of a request; see the function of this name.
 
-        If the path `is_normalised`, a quota may name it in another case: `auth/userpass/login/Ada`. A folder looks like a
-        mount, whose case matters, so it may only do so within the given `mount`.
+        A path that `is_normalised` may have lost its capitals, but a quota has its path as the operator typed it. So a quota
+        on `auth/userpass/login/Ada` then also applies to `auth/userpass/login/ada`. The case of a mount's own path does
+        matter. A quota's path that ends with a slash could be a mount as well as a folder, so it matches in another case
+        only if the request's `mount` is given, and only after that mount.
         """
         if is_normalised and self._by_lower_case:
             full_mount = namespace + mount if mount else ""
@@ -176,6 +185,6 @@ class Scopes[Q: Scoped]:
 
 
 def check_free(quota: Scoped, other: Scoped | None) -> None:
-    """Raise `InvalidRequest` if the quota with the same scope is another one."""
+    """Raise `InvalidRequest` if a quota's scope is taken by one with another name. `other` has that scope now, if any."""
     if other is not None and other.name != quota.name:
         raise InvalidRequest(f'quota rule with similar properties exists under the name "{other.name}"')

@@ -1,7 +1,15 @@
 """The namespace of each mount, for work that knows only the mount's id: jobs, open resources and sweeping.
 
-Area `mount-homes`: `<mount uuid>` the id of its namespace, `swept/<mount uuid>` the directory that its engine sweeps. Mounts
-of the root namespace have neither.
+*Sweeping* removes the expired records from a directory of a mount's storage (`core/background/sweeper.py`). The index lets
+the sweeper find such mounts without opening every namespace.
+
+The index is the *area* `mount-homes`, a top-level directory in the storage of the root namespace:
+
+    <mount uuid>          the id of the mount's namespace
+    swept/<mount uuid>    the directory to sweep, if there is one
+
+Mounts of the root namespace have neither record. For the other mounts, this module also updates a summary for the listeners
+(`core/routing/namespaces.py`): which mounts need client certificates, and which request headers they need.
 """
 
 from typing import Final
@@ -17,7 +25,7 @@ LOCKED_USERS: Final = "locked-users/"
 
 def index_mount(view: StateView, mount: Mount) -> None:
     """Record that a new, tuned or moved mount is in the namespace of `view`."""
-    if not view.namespace.id:
+    if not view.namespace.id:  # This is the root namespace. The mount may have moved here from another one.
         unindex_mount(view, mount.uuid)
         return
     index = view.root.area(AREA_MOUNT_INDEX)
@@ -29,7 +37,7 @@ def index_mount(view: StateView, mount: Mount) -> None:
         index.put(SWEPT + mount.uuid, LOCKED_USERS.encode())
     if engine is not None and engine.reads_certificates:
         view.namespaces.note_certificates(mount.uuid, are_wanted=True)
-    if mount.path not in FIXED_PATHS:
+    if mount.path not in FIXED_PATHS:  # Those are the built-in mounts, such as `sys/`.
         view.namespaces.pass_headers(mount.uuid, mount.passthrough_request_headers)
 
 
@@ -44,5 +52,6 @@ def unindex_mount(view: StateView, mount_uuid: str) -> None:
 
 def view_of_mount(view: StateView, mount_uuid: str) -> StateView:
     """Return the records of a mount's namespace; those of the root namespace for an unknown mount."""
+    # `recall` is a cached read, and the id of the root namespace is empty.
     namespace_id = view.root.area(AREA_MOUNT_INDEX).recall(mount_uuid, bytes) or b""
     return view.of(namespace_id.decode()) or view.root

@@ -40,6 +40,7 @@ def binary_key(content: bytes) -> bytes:
 
 
 def _decoded(content: bytes) -> bytes:
+    """Remove one layer of encoding: armor, or plain Base64."""
     try:
         text = plain_lines(decode_text(content, "the key"))
     except TextError:
@@ -47,9 +48,24 @@ def _decoded(content: bytes) -> bytes:
     if text.count(_BEGIN) > 1:
         raise PgpError(SEVERAL_KEYS)
     if _BEGIN in text:
-        inner = text.partition(_BEGIN)[2].partition("-----")[2].partition("-----")[0]
-        text = _CHECKSUM.sub("", one_word(_ARMOR_HEADER.sub("", inner)))
+        text = _base64_in_armor(text)
     try:
         return base64.b64decode(one_word(text), validate=True)
     except ValueError:
         raise PgpError(NOT_A_KEY) from None
+
+
+def _base64_in_armor(text: str) -> str:
+    # Armor has this form, in which the headers and the checksum are optional:
+    #
+    #     -----BEGIN PGP PUBLIC KEY BLOCK-----
+    #     Comment: a header
+    #
+    #     mDMEZ…
+    #     =njUN
+    #     -----END PGP PUBLIC KEY BLOCK-----
+    _, _, from_label = text.partition(_BEGIN)
+    _label, _, from_body = from_label.partition("-----")
+    body, _, _ = from_body.partition("-----")
+    without_headers = _ARMOR_HEADER.sub("", body)
+    return _CHECKSUM.sub("", one_word(without_headers))

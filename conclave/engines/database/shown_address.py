@@ -14,12 +14,15 @@ from typing import Final
 REDACTION: Final = "xxxxx"
 """What Vault shows instead of a password, and Terraform expects."""
 _TEMPLATE: Final = "{{password}}"
+
+# In these patterns, `*+` and `++` are possessive quantifiers, which never backtrack. `\ufeff` is a byte order mark.
+
 # The start of an address in keywords: a word and `=`.
 _KEYWORDS: Final = re.compile(r"[\s\ufeff]*+\w++\s*+=")
 # `password=` or `sslpassword=`, and then the value: in single quotes, or up to white space. A backslash escapes in both.
 _IN_KEYWORDS: Final = re.compile(r"((?<!\w)(?:ssl)?password\s*+=\s*+)('(?:[^'\\]|\\.)*'?|(?:[^\s\\]|\\.)+)", re.DOTALL)
-# Any keyword with such a value; the group is the keyword.
-_PAIR: Final = re.compile(r"([\w.]++)\s*+=\s*+(?:'(?:[^'\\]|\\.)*+'|(?:[^\s\\]|\\.)*+)", re.DOTALL)
+# Any keyword with such a value.
+_PAIR: Final = re.compile(r"(?P<keyword>[\w.]++)\s*+=\s*+(?:'(?:[^'\\]|\\.)*+'|(?:[^\s\\]|\\.)*+)", re.DOTALL)
 # A parameter such as `password=` or `tlsCertificateKeyFilePassword=`, and then its value.
 _IN_QUERY: Final = re.compile(r"([?&;](?:(?:ssl|tls)\w{0,32})?password=)([^&]++)", re.IGNORECASE)
 _SCHEME: Final = re.compile(r"[\s\ufeff]*+[a-zA-Z+]++://")
@@ -28,18 +31,20 @@ _HOSTS_FIRST: Final = re.compile(r"[^/?@]*:\d++(?:/[^?@]*+)?\?")
 
 
 def shown_address(address: str) -> str:
-    """Return an address without its passwords; templates stay."""
+    """Return an address with `REDACTION` for each password. The template `{{password}}` is no secret, and stays."""
     return with_passwords(address, lambda _: REDACTION)
 
 
 def proposed_address(address: str, parameter: str, replaced: Collection[str]) -> str:
-    """Return an address for a command of the report: with a "name=value", and without the `replaced` parameters.
+    """Return a changed address for a command that `conclave report` proposes. The word PASSWORD stands for each password.
 
-    Their names are in lower case. The word PASSWORD stands for each password.
+    Args:
+        parameter: is added, such as "sslmode=verify-full".
+        replaced: the names of the parameters to remove, in lower case.
     """
     text = with_passwords(address.strip(), lambda _: "PASSWORD")
     if _KEYWORDS.match(text):
-        kept = [found[0] for found in _PAIR.finditer(text) if found[1] not in replaced]
+        kept = [pair.group() for pair in _PAIR.finditer(text) if pair["keyword"] not in replaced]
         return " ".join([*kept, parameter])
     start, _, query = text.partition("?")
     kept = [pair for pair in query.split("&") if pair and pair.partition("=")[0].lower() not in replaced]
@@ -47,7 +52,7 @@ def proposed_address(address: str, parameter: str, replaced: Collection[str]) ->
 
 
 def with_parameter(address: str, parameter: str) -> str:
-    """Return an address, whose passwords are redacted, with a further "name=value"."""
+    """Add a parameter ("name=value") to an address. Its passwords must be redacted, because they could contain `?`."""
     text = address.strip()
     if _KEYWORDS.match(text):
         return f"{text} {parameter}"

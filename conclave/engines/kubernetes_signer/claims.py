@@ -1,7 +1,11 @@
-"""The claims of a service account's token, read as if the plugin's token were stolen. Pure.
+"""Reads and checks the claims of a service account's token (a JWT), before the engine signs them. Pure.
 
-The signature covers the caller's text, so every verifier must find in it what the rules have seen. Parsers differ: Go's
-ignore the case of names and merge repeated objects, others keep the first or the last value. So only the form that
+kube-apiserver writes the claims, and the plugin `conclave kubernetes signer` sends them here. They are not trusted, because
+somebody may have stolen the token with which that plugin calls this engine.
+
+The engine checks the parsed claims against its rules (`rules.py`), but signs the caller's text. So every verifier must find
+the same claims in that text. Parsers differ: Go's ignore the case of names and merge repeated objects, others keep the first
+or the last value. With `sub` twice, the rules could see one account, and a verifier another. So only the form that
 kube-apiserver writes is accepted: known names, each of them once, whole numbers, and no `null`.
 
 Source: Kubernetes' pkg/serviceaccount/claims.go, and its page "Managing service accounts".
@@ -61,7 +65,10 @@ class _Kubernetes(_Strict, frozen=True):
 
 
 class Claims(_Strict, frozen=True):
-    """The claims of a bound token. Those of tokens in Secrets, which never expire, do not fit."""
+    """The claims of a *bound* token, which has an audience and an expiry.
+
+    Kubernetes' older tokens, which it stores in Secrets, never expire. Their claims are rejected.
+    """
 
     iss: str
     sub: Annotated[str, Meta(max_length=1024)]
@@ -105,7 +112,7 @@ def read_claims(text: str) -> Claims:
         raise InvalidRequest(f"the claims are not those of a service account's token: {quoted(str(error))}") from None
     except msgspec.DecodeError, UnicodeDecodeError:
         raise InvalidRequest("the claims are not valid JSON") from None
-    _REPEAT_FINDER.decode(content.decode())
+    _REPEAT_FINDER.decode(content.decode())  # This raises `InvalidRequest` for a repeated name.
     return claims
 
 
@@ -139,8 +146,9 @@ def _decoded(text: str) -> bytes:
     try:
         content = base64_text.decode_url(text)
     except ValueError:
-        content = b""
-    if url_base64(content) != text:  # decoders differ in what else they accept
+        content = b""  # The comparison below then fails.
+    # Decoders differ in which other spellings they accept, so the text must be exactly the encoding of its content.
+    if url_base64(content) != text:
         raise InvalidRequest("the claims must be in URL-safe Base64, without padding and spaces")
     return content
 
@@ -148,7 +156,8 @@ def _decoded(text: str) -> bytes:
 def _reject_repeats(members: list[tuple[str, Any]]) -> None:
     names = [name for name, _ in members]
     if len(set(names)) < len(names):
-        raise InvalidRequest(f"the claims have {quoted(max(set(names), key=names.count))} more than once")
+        most_frequent = max(set(names), key=names.count)
+        raise InvalidRequest(f"the claims have {quoted(most_frequent)} more than once")
 
 
 _REPEAT_FINDER: Final = json.JSONDecoder(object_pairs_hook=_reject_repeats)

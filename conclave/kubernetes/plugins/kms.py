@@ -1,7 +1,10 @@
-"""The KMS v2 provider. It encrypts the seeds from which an API server derives the keys of Secrets; it never sees a Secret.
+"""The KMS v2 provider: a gRPC service that Kubernetes' API server calls to encrypt its stored Secrets.
 
-When `Status` names a new key id, the API server calls `Encrypt`, and is unready unless that names the same id. So `Encrypt`
-uses the version of the last `Status`, even if the key has been rotated since.
+The provider never sees a Secret. It encrypts the seeds from which the API server derives the keys of Secrets, and does so
+with a key of the vault's transit engine. A *key id* names one version of that key (`transit_key.py`).
+
+The API server polls `Status`. When that names a new key id, the API server calls `Encrypt`, and is unready unless the
+response names the same id. So `Encrypt` uses the version of the last `Status`, even if the key has been rotated since.
 
 Source: KEP-3299, and `k8s.io/kms/apis/v2/api.proto`.
 """
@@ -25,6 +28,7 @@ SERVICE: Final = "v2.KeyManagementService"
 PLAINTEXT_BYTES_MAX: Final = 512
 """A seed has 32 bytes. Kubernetes accepts ciphertexts of up to 1,024 bytes, and transit's are Base64."""
 
+# Each field has its number in `api.proto`, and its type. Fields that the provider does not use are left out.
 StatusRequest: Final = message("StatusRequest")
 StatusResponse: Final = message("StatusResponse", version=(1, str), healthz=(2, str), key_id=(3, str))
 EncryptRequest: Final = message("EncryptRequest", plaintext=(1, bytes))
@@ -54,11 +58,14 @@ def _plugin(config: Config, vault: Vault, metrics: Metrics) -> Plugin:
         Method("Encrypt", EncryptRequest, provider.encrypt),
         Method("Decrypt", DecryptRequest, provider.decrypt),
     ]
-    return Plugin(config.kms.socket, [SERVICE], methods, [status], status.problem)
+    return Plugin(config.kms.socket, services=[SERVICE], methods=methods, workers=[status], problem=status.problem)
 
 
 class Provider:
-    """The methods of the service."""
+    """The methods of the service. Each `deadline` is a time of `time.monotonic`.
+
+    `KeyStatus.report` checks the key and returns its latest version. `KeyStatus.reported` is the last such result.
+    """
 
     def __init__(self, key: TransitKey, status: KeyStatus) -> None:
         self._key = key
@@ -69,8 +76,10 @@ class Provider:
         try:
             return StatusResponse(version="v2", healthz="ok", key_id=self._status.report(deadline).key_id)
         except CommandError as error:
-            last = self._status.reported  # without an id, the API server would log a second, misleading error
-            return StatusResponse(version="v2", healthz=str(error)[:ERROR_CHARACTERS_MAX], key_id=last and last.key_id)
+            # Repeat the last key id, if there is one. Without an id, the API server would log a second, misleading error.
+            last = self._status.reported
+            key_id = last.key_id if last else None
+            return StatusResponse(version="v2", healthz=str(error)[:ERROR_CHARACTERS_MAX], key_id=key_id)
 
     def encrypt(self, request: Any, deadline: float) -> Any:
         """Encrypt with the version of the last status; with the latest one if that is retired or gone."""

@@ -18,6 +18,7 @@ from conclave.sdk.databases import NotAdmitted, NotReady
 from conclave.sdk.formats import parse_seconds
 
 OPEN_MAX: Final = 100
+"""The highest `max_open`, whatever the configuration says."""
 WAIT_SECONDS_MAX: Final = CALL_SECONDS_MAX
 """The longest wait for the response to a ping."""
 IDLE_SECONDS_MAX: Final = 1.0
@@ -82,7 +83,7 @@ class Pool[C]:
         self._close = close
         self._bounds = bounds
         self._is_lost = is_lost
-        self._free = asyncio.Semaphore(bounds.max_open)
+        self._permits = asyncio.Semaphore(bounds.max_open)  # Each user of a connection holds one.
         self._idle: list[_Idle[C]] = []  # the most recently used one last
         self._ping = ping
         self._is_closed = False
@@ -92,21 +93,23 @@ class Pool[C]:
         """Yield a connection; `is_fresh`: one that was just opened.
 
         Raises:
-            NotReached: there is none before the deadline, or the pool was closed meanwhile.
+            NotReached: there is none before the request's deadline (`NotAdmitted`), or the pool was closed meanwhile
+                (`NotReady`).
             Unavailable: this node no longer leads.
         """
         seconds = seconds_left()
         ends_at = time.monotonic() + seconds
-        has_place = False
+        has_permit = False
         try:
             try:
                 async with asyncio.timeout(seconds):
-                    has_place = await self._free.acquire()
+                    has_permit = await self._permits.acquire()
                     self._check_usable(ends_at)
                     held, opened_at = await self._take(is_fresh=is_fresh)
             except TimeoutError:
                 raise NotAdmitted(CLOSED) from None
             try:
+                # During the wait, this node may have lost its leadership, and another leader may have taken the work over.
                 await confirm_leadership()
                 self._check_usable(ends_at)
                 yield held
@@ -118,19 +121,20 @@ class Pool[C]:
             else:
                 self._idle.append(_Idle(held, opened_at, used_at=time.monotonic()))
         finally:
-            if has_place:
-                self._free.release()
+            if has_permit:
+                self._permits.release()
 
     def _check_usable(self, ends_at: float) -> None:
         if self._is_closed:
             raise NotReady(CLOSED)
-        if time.monotonic() >= ends_at:  # This process may have been frozen.
+        # If this process was frozen, the deadline may have passed although no timeout has fired yet.
+        if time.monotonic() >= ends_at:
             raise NotAdmitted(CLOSED)
 
     async def _take(self, *, is_fresh: bool) -> tuple[C, float]:
         """Return a connection, and the time of its opening."""
         if is_fresh:
-            if self._idle:  # The new one must not exceed `max_open`.
+            if self._idle:  # Close the one that was idle longest, so that the new one does not exceed `max_open`.
                 await self._close_quietly(self._idle.pop(0).connection)
         elif idle := await self._take_idle():
             return idle.connection, idle.opened_at
@@ -145,7 +149,7 @@ class Pool[C]:
             elif time.monotonic() - idle.used_at < IDLE_SECONDS_MAX or await self._ping_or_close(idle.connection):
                 return idle
             else:
-                await self._drop_idle()  # They were idle for even longer.
+                await self._drop_idle()  # The ping has failed, and the remaining connections were idle for even longer.
         return None
 
     def _is_too_old(self, idle: _Idle[C]) -> bool:
@@ -156,11 +160,12 @@ class Pool[C]:
         """Ping a connection, and return whether it responds. One that does not is closed."""
         try:
             if self._ping is not None:
+                # Half of the request's time is left for opening a new connection, and for its use.
                 async with asyncio.timeout(min(WAIT_SECONDS_MAX, seconds_left() / 2)):
                     await self._ping(held)
         except BaseException as error:  # any error of any driver
             await self._close_quietly(held)
-            if not isinstance(error, Exception):
+            if not isinstance(error, Exception):  # such as a cancellation
                 raise
             return False
         return True

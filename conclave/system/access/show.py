@@ -1,4 +1,12 @@
-"""The response of `sys/access/show`: a person's logins, groups, grants, policies, tokens and leases."""
+"""The response of `sys/access/show`: a person's logins, groups, grants, policies, tokens and leases.
+
+* A *login* is a user or a role of an auth method (`logins.py`).
+* A *grant* gives one level of access to one object. It is loaded like a policy, by a name that matches `GRANT_POLICY`.
+* A *holder* has the policies and grants that apply together: those of a login, its entity and its groups (`holders.py`).
+* The *sources* of a policy or grant say how the person gets it, such as "group ops" or "token".
+
+The `Reader` hides the records that the client may not read. It also collects the notes about what the response leaves out.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -31,7 +39,7 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
             reader.caveat(holder.caveat)
     await note_namesakes(reader, person, "access show", "is left out")
     await _note_directory_groups(reader, person)
-    sources = sources_of(pair for each in holders for pair in each.assigned)
+    sources = sources_of((name, source) for each in holders for name, source in each.assigned)
     records = [each async for each in tokens_of(reader, person)]
     tokens = []
     async for record in cooperatively(records, PIECE):
@@ -43,7 +51,8 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
         {"lease_id": each.id, "expire_time": _time(reader, each.end_ns(reader.view))}
         async for each in leases_held(reader, records)
     ]
-    groups = _groups(reader, person, holders[0])
+    any_holder = holders[0]  # If the person has an entity, all holders have that entity and its groups.
+    groups = _groups(reader, person, any_holder)
     grants = list(_grants(reader, sources))
     policies = sorted(name for name in sources if not _is_of_grant(reader, name))
     return {
@@ -51,7 +60,7 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
         "name": person.name,
         "entity_id": entity.id if entity else "",
         "entity_name": entity.name if entity else "",
-        "disabled": holders[0].is_disabled,
+        "disabled": any_holder.is_disabled,
         "logins": list(map(_login, person.logins)),
         "groups": groups,
         "grants": sorted(grants, key=lambda each: each["grant"]),
@@ -65,26 +74,31 @@ def _add_sources(reader: Reader, token: TokenRecord, sources: dict[str, list[str
     """Add the policies and grants that a person has only through a token."""
     for name in token.policies:
         sources.setdefault(name, ["token"])
-    if token.holding and token.holding.role_id:
+    if token.holding and token.holding.role_id:  # It is from a role that many share, and has that role's grants.
         for name in reader.grants.names_of(token.holding.role_id):
             sources.setdefault(name, ["role of a login"])
 
 
 def _groups(reader: Reader, person: Person, holder: Holder) -> list[dict[str, Any]]:
     direct = set(reader.identities.direct_group_ids(person.entity.id)) if person.entity else set()
+    # A carrier is a group that release 0.6.0 has created only to assign grants.
     groups = sorted((each for each in holder.groups if not is_carrier(each)), key=lambda each: each.name)
     return [{"name": each.name, "id": each.id, "type": each.type, "direct": each.id in direct} for each in groups]
 
 
 def _grants(reader: Reader, sources: Mapping[str, list[str]]) -> Iterator[dict[str, Any]]:
-    """Yield a row for each grant. Rights to approve share one row if their sentences are the same."""
+    """Yield a row for each grant, with a sentence such as "may read secret/shop/, as a member of ops".
+
+    If a grant needs an approval, its approvers get a *right to approve*, whose name ends with `APPROVERS`. Such rights share
+    one row if their sentences are the same.
+    """
     seen: set[str] = set()
     for name in filter(GRANT_POLICY.fullmatch, sources):
         policy = reader.policy(name)
         if policy is None or policy.grant is None:
             continue
         sentence = way(name, sources[name], policy.grant.words)["grant"]
-        if not policy.grant.adding.rules:
+        if not policy.grant.adding.rules:  # The grant permits nothing, and only demands an approval.
             sentence = f"needs an approval to {sentence.removeprefix('may ')}"
         is_right_to_approve = name.endswith(APPROVERS)
         if is_right_to_approve and sentence in seen:
@@ -118,7 +132,8 @@ def _is_of_grant(reader: Reader, name: str) -> bool:
 
 
 async def _note_directory_groups(reader: Reader, person: Person) -> None:
-    """Only a token shows the policies that a login got from the groups of its auth method."""
+    # An auth method such as LDAP can give policies to the groups of its directory. Their members are not stored, so only a
+    # token shows which of these policies a login got. The response must say that it may lack them.
     mounts = {each.mount.path for each in person.logins if each.kind == "user" and each.has_provider}
     if not mounts:
         return
@@ -132,7 +147,7 @@ async def _note_directory_groups(reader: Reader, person: Person) -> None:
 
 
 def _remark(reader: Reader, policy: str) -> str:
-    """An expired policy stays assigned, but gives nothing."""
+    """Return "expired" for a policy that is still assigned but gives nothing, if the client may read it; otherwise ""."""
     valid = PolicyStore.of(reader.view)
     stored = PolicyStore.of(reader.view, with_expired=True)
     is_expired = not valid.exists(policy) and stored.exists(policy)
@@ -154,9 +169,9 @@ def _token(reader: Reader, person: Person, token: TokenRecord) -> dict[str, Any]
     if not token.path.startswith(TOKEN_PATH):
         relation = "login"
     elif token.entity_id in person.entity_ids:
-        relation = "child"
+        relation = "child"  # Another token has created it, and it has the person's entity.
     else:
-        relation = "created"
+        relation = "created"  # The person has created it, but it does not have their entity.
     timed = token.by_wall_clock(reader.view)
     return {
         "accessor": token.accessor,

@@ -1,6 +1,14 @@
 """The stored settings of all archives, and the secondaries that follow one.
 
-The settings are one encrypted record with a fixed storage key. So a sealed node can tell that it has to buffer entries.
+An *archive* is a continuous backup in a bucket or directory. It consists of *bases*, which are full snapshots, and of
+numbered *segments* with the log entries between them. The *writer* is the leader's task that stores them
+(`archiving/writer.py`).
+
+Only one cluster, the *owner*, may write to an archive. Another cluster takes it over with a *claim*: a segment that names the
+new owner, and has a higher *generation* than the claim before it (`archiving/claims.py`).
+
+A node buffers log entries for the writer, even while it is sealed. So the settings are one encrypted record with a fixed
+storage key: a sealed node cannot read that record, but can tell that it exists.
 """
 
 import re
@@ -23,7 +31,10 @@ RETAIN_MAX: Final = 10_000
 
 
 class Mark(Struct, frozen=True, array_like=True):
-    """A segment that the cluster has written. Without a `number`, only its date is known. New fields go last."""
+    """Identifies a segment that the cluster has written. New fields go last.
+
+    `until_ns` is the date at which the segment ends. If `number` is 0, only that date is known.
+    """
 
     until_ns: int = 0
     number: int = 0
@@ -34,21 +45,26 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     """The settings of one archive. New fields go last, with defaults.
 
     Attributes:
-        sync_interval_seconds: 0: it has only bases.
+        interval_seconds, retain: the time between two bases, and the number of bases to keep.
+        sync_interval_seconds: 0: the archive has only bases, and no segments.
         aws: the fields of `S3Settings`.
         is_conditional: whether its store honours conditional writes.
-        owner: the consensus cluster that may use these settings. A restored copy has another id.
-        replaced_claim: the number of a claim that the owner may replace, if that claim has no generation.
-        ignores_pause: whether it was set up on a node with `pause_jobs`.
-        revision: rises with each write, which restarts the writer.
+        owner: the id of the cluster that may write with these settings. A restored copy of that cluster has the settings,
+            too, but another id.
+        replaced_claim: the segment number of a claim that the owner may replace, if that claim has no generation; 0: none.
+        ignores_pause: whether it was set up on a node with `pause_jobs`, so that this pause does not stop the writer.
+        revision: rises with each write of the settings, so that each restarts the writer.
         is_append_only: whether nothing is deleted or overwritten. The bucket's lifecycle does the retention.
-        generation: of the owner's claim (`archiving/ownership.py`); 0 if unknown.
-        is_behind: whether the archive has writes of the owner that its state lacks.
-        abandoned_ns: the cluster's time up to which `take_over` or a reload has given such writes up.
-        inherits_retention: whether the previous owner may have raised its retention in writes that a promotion has lost.
-        may_be_empty: from a write of the settings that finds no segment, until the first one. Later, that is a loss.
-        reports_loss: whether the writer reports lost objects, which the next leader could not find out.
-        mark: renewed with each writer and each base. An archive that ends before it has lost objects.
+        generation: of the owner's claim (`archiving/claims.py`); 0 if unknown.
+        is_behind: whether the owner's state lacks writes that the owner has archived, as after a start from old disks.
+        abandoned_ns: the cluster's time up to which `take_over` or a reload has given such archived writes up.
+        inherits_retention: whether the previous owner's retention applies, too. That owner may have raised its retention
+            in writes that this cluster has not received before its promotion.
+        may_be_empty: whether an archive without segments is normal. It is set when a write of the settings finds no
+            segment, and cleared after the first one. From then on, an empty archive has lost objects.
+        reports_loss: whether the writer reports lost objects. It is stored because the next leader could not find that out.
+        mark: a segment that the archive must reach; if the archive ends earlier, it has lost objects. The mark is renewed
+            with each writer and each base.
     """
 
     storage_type: str = ""
@@ -83,11 +99,11 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         return self.aws.get("aws_s3_endpoint", ""), self.url, self.file_prefix
 
     def without_findings(self) -> ArchiveSettings:
-        """Leave out the fields that a writer changes without a restart."""
+        """Return the settings without what the writer has found out and stored. A change of that does not restart it."""
         return structs.replace(self, may_be_empty=False, reports_loss=False, mark=Mark())
 
     def keeping(self, interval_seconds: int, retain: int) -> ArchiveSettings:
-        """Return settings that also keep all that another owner's `interval` and `retain` keep."""
+        """Return settings that keep at least as many bases, and as much time, as another owner's interval and `retain`."""
         interval_seconds, retain = matching_schedule(self.interval_seconds, interval_seconds, retain)
         return structs.replace(self, interval_seconds=interval_seconds, retain=max(self.retain, retain))
 
@@ -127,11 +143,15 @@ def has_been_paired(state: Transaction) -> bool:
 
 
 def keep_pairings(view: StateView, kept: dict[str, Pairing]) -> None:
-    """End the other pairings. An empty record stays, because a secondary that has missed its revocation can be promoted."""
+    """Revoke all pairings except `kept`.
+
+    The record stays even if it becomes empty, so that `has_been_paired` remains true: a secondary that has missed its
+    revocation can still be promoted.
+    """
     if has_been_paired(view.transaction):
         store_fixed(view, PAIRINGS_KEY, kept)
 
 
 def read_breaks(view: StateView) -> dict[int, int]:
-    """Return the stored breaks of the log; see `archiving/history.py`."""
+    """Return the *breaks* of the log: the times without entries around each change of the term (`archiving/history.py`)."""
     return read_fixed(view, BREAKS_KEY, dict[int, int]) or {}

@@ -1,4 +1,7 @@
-"""Replaces the cluster's authority after a full rotation, which starts a *full epoch* in the keyring.
+"""Replaces the cluster's *authority*: the CA that signs the certificates with which members connect to each other.
+
+A replacement is due on request, and after a full rotation. Such a rotation is to replace all older keys, and records that
+as a *full epoch* in the keyring (`storage/barrier/keyring.py`).
 
 A replacement has two steps (`cluster/membership/authority.py`): first the members trust both authorities, then only the new
 one. The active node commits each step. An unsealed member *follows* a step when it finds the step in its own state, and then
@@ -85,14 +88,15 @@ def authority_status(vault: Vault) -> AuthorityStatus:
 
 
 async def follow_authority(vault: Vault, scope: Scope) -> None:
-    """Tell this node's replica of each step."""
+    """Tell this node's replica of each step, so that it renews its certificate and reports the step's serial number."""
     barrier = vault.serving_keys().barrier
     changed = _changes(vault, scope, barrier.child_key(area_id(barrier, AREA_CLUSTER), AUTHORITY_KEY.encode()))
     while True:
         changed.clear()
         with contextlib.suppress(StorageError, RequestError):  # `health` reports it, or the state is being replaced.
-            if _authority(vault, vault.reading()).serial:
-                # After a crash, the state must have the key that can renew the stored certificate.
+            if _authority(vault, vault.reading()).serial:  # It is 0 until the first replacement.
+                # The replica is about to store a certificate of the new authority. After a crash, the state must have the key
+                # that can renew that certificate. So the state goes to the disk first.
                 await vault.store.flush_up_to(vault.store.overlay.applied_index)
         vault.membership.authority_changed()
         await changed.wait()
@@ -121,9 +125,10 @@ class _Steps:
         self._vault = vault
         self._scope = scope
         self._has_votes = has_votes
+        # `_note_key` sets these three.
         self._fingerprint = b""  # of the new key
         self._seen_at = 0.0  # when this node first saw that key
-        self._index = 0  # its applied index then
+        self._seen_index = 0  # its applied index then; a log that reaches this index has the key
 
     async def take_next(self) -> None:
         """Commit the next step, if the members are ready for it."""
@@ -131,29 +136,36 @@ class _Steps:
         replacement = read_replacement(vault.reading())
         authority = _authority(vault, vault.reading())
         if _is_due(vault, replacement) and authority.is_replaceable:
+            # The first step: a new authority signs, and the old one is still trusted.
             new = vault.membership.next_authority(authority.encode())
             fields = {"epoch": _full_epoch(vault), "install_time_ns": vault.store.now_ns(), "left_behind": ()}
             await self._commit(authority, new, is_running=True, is_requested=False, **fields)
-        elif self._are_ready(authority):
-            if authority.replaced:
-                await self._commit(authority, authority.without_replaced().encode(), is_running=True)
-            else:
-                await self._finish(authority)
-
-    def _are_ready(self, authority: Authority) -> bool:
-        vault = self._vault
+            return
         now = asyncio.get_running_loop().time()
+        self._note_key(authority, now)
+        if not self._are_ready(authority, now):
+            return
+        if authority.replaced:  # These are the old authorities that are still trusted. The second step drops them.
+            await self._commit(authority, authority.without_replaced().encode(), is_running=True)
+        else:
+            await self._finish(authority)
+
+    def _note_key(self, authority: Authority, now: float) -> None:
         if authority.fingerprint != self._fingerprint:
             self._fingerprint = authority.fingerprint
             self._seen_at = now
-            self._index = vault.store.overlay.applied_index
+            self._seen_index = self._vault.store.overlay.applied_index
+
+    def _are_ready(self, authority: Authority, now: float) -> bool:
+        """Tell whether the rules in the module's docstring hold."""
+        vault = self._vault
         peers = vault.membership.peers()
         behind = _behind(peers, authority)
-        if vault.admitting:
+        if vault.admitting:  # A node is joining right now, and that must not overlap with a step.
             return False
         if behind and now - self._seen_at < PATIENCE_SECONDS:
             return False
-        needed_index = self._index if self._has_votes else 0
+        needed_index = self._seen_index if self._has_votes else 0
         if not all(may_be_left(peer, needed_index) for peer in behind):
             return False
         drops_old_authority = bool(authority.replaced)
@@ -170,11 +182,18 @@ class _Steps:
                 log.warning("a member was left behind", extra={"reason": LEFT_BEHIND.format(name=peer.node_id)})
 
     async def _commit(self, before: Authority, after: bytes | None, **fields: object) -> bool:
+        """Store the authority `after`, unless it is None, and change these fields of the `Replacement`.
+
+        Nothing is written if the stored authority is no longer `before`. Return False if a write was not committed.
+        """
+
         def step(view: StateView) -> None:
             if _authority(self._vault, view) != before:  # An earlier attempt may still be committed.
                 return
             if after is not None:
-                wrap_secrets(view, self._vault.serving_keys())  # The upgrade may have ended just now.
+                # An older release has stored secrets such as the authority's key without wrapping them with the root key
+                # (`member_secrets.py`). If the upgrade from it has ended just now, they are not wrapped yet.
+                wrap_secrets(view, self._vault.serving_keys())
                 store_secret(view, self._vault.serving_keys(), AUTHORITY_KEY, after)
             change_replacement(view, **fields)
 
@@ -183,7 +202,10 @@ class _Steps:
 
 def may_be_left(peer: Peer, index: int) -> bool:
     """Tell whether a member is unreachable, or sealed with the log up to the new key's index."""
-    return not _was_heard(peer, PATIENCE_SECONDS) or (peer.is_sealed is not False and peer.last_index >= index)
+    if not _was_heard(peer, PATIENCE_SECONDS):
+        return True
+    may_be_sealed = peer.is_sealed is not False  # It is None until the member has reported it.
+    return may_be_sealed and peer.last_index >= index
 
 
 def keeps_quorum(peers: Sequence[Peer], serial: int) -> bool:
@@ -216,6 +238,7 @@ def _is_due(vault: Vault, replacement: Replacement) -> bool:
 
 
 def _full_epoch(vault: Vault) -> tuple[int, int] | None:
+    """Return the key term and the time of the newest full epoch; None if there is none."""
     _, keyring = vault.serving_keys().stored_in(vault.store.reading())
     return max(((each.term, each.install_time_ns) for each in keyring.epochs if each.is_full), default=None)
 
@@ -227,6 +250,13 @@ def _authority(vault: Vault, view: StateView) -> Authority:
 def _changes(vault: Vault, scope: Scope, *keys: bytes) -> asyncio.Event:
     """Return an event that each committed write of these storage keys sets."""
     event = asyncio.Event()
+
+    def on_write(_index: int, written_key: bytes) -> None:
+        if written_key in keys:
+            event.set()
+
     for key in keys:
-        scope.defer(vault.store.overlay.subscribe(key[:16], lambda _, each: event.set() if each in keys else None))
+        # A subscription covers all storage keys that share their first 16 bytes.
+        unsubscribe = vault.store.overlay.subscribe(key[:16], on_write)
+        scope.defer(unsubscribe)
     return event

@@ -1,4 +1,8 @@
-"""sys/mfa/validate: the second request of a login with a second factor (`core/login/mfa.py`)."""
+"""sys/mfa/validate: the second request of a login with a second factor (`core/login/mfa.py`).
+
+The first request has passed the auth method's own check, such as a password. It got no token, but the id of an *unfinished*
+login. This request brings that id and the one-time codes, and gets the token.
+"""
 
 from dataclasses import dataclass
 from typing import Annotated, Any
@@ -38,16 +42,19 @@ class MfaOperations:
             raise InvalidRequest("missing mfa payload")
         pipeline = self.pipeline
         codes = _codes(body.mfa_payload)
-        mount, begun = pipeline.completion.second_factors.finish(ctx.view, clean_value(body.mfa_request_id), codes)
-        pipeline.lockouts.check_unfinished(ctx.view, mount, begun.login.lockout_names)
+        request_id = clean_value(body.mfa_request_id)
+        mount, unfinished = pipeline.completion.second_factors.finish(ctx.view, request_id, codes)  # checks the codes
+        # The user may have been locked out between the two requests.
+        pipeline.lockouts.check_unfinished(ctx.view, mount, unfinished.login.lockout_names)
         info = mount.info(pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds)
         auth, warnings = pipeline.completion.issue_token(
-            ctx.view, mount, info, begun.login, begun.path, begun.remote_address
+            ctx.view, mount, info, unfinished.login, unfinished.path, unfinished.remote_address
         )
         return Response(auth=auth, warnings=warnings)
 
 
 def _codes(payload: object) -> Codes:
+    """Return the pairs of an MFA method and a code, from either form of `mfa_payload`."""
     if isinstance(payload, dict):
         return [(clean_value(method), code) for method, given in payload.items() for code in _strings(given)]
     return parse_codes(_strings(payload))

@@ -109,24 +109,26 @@ class Level(Struct):
 class ToolOperations:
     """The utilities' part of `sys/`."""
 
-    unlisted = ("tools/", "wrapping/")
+    unlisted = ("tools/", "wrapping/")  # The generated pages of the web interface do not offer these paths.
 
     # tools
 
     @operation("tools/random", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes(self, ctx: Context, body: RandomBytes) -> Response:
         """Return random bytes."""
-        return _random(ctx, body, "", "")
+        return _random(ctx, body)
 
     @operation("tools/random/{source}", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes_of(self, ctx: Context, source: str, body: RandomBytes) -> Response:
         """Return random bytes; `{source}` is a source, or the number of bytes."""
-        return _random(ctx, body, source, "") if source in _SOURCES else _random(ctx, body, "", source)
+        if source in _SOURCES:
+            return _random(ctx, body, source=source)
+        return _random(ctx, body, size=source)
 
     @operation("tools/random/{source}/{urlbytes}", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes_of_size(self, ctx: Context, source: str, urlbytes: str, body: RandomBytes) -> Response:
         """Return `{urlbytes}` random bytes from a source."""
-        return _random(ctx, body, source, urlbytes)
+        return _random(ctx, body, source=source, size=urlbytes)
 
     @operation("tools/hash", update=Hash, writes=False, works=Works.IN_NAMESPACES)
     def hash(self, ctx: Context, body: Hash) -> Response | Later:
@@ -168,7 +170,8 @@ class ToolOperations:
         reject_long_value(ctx.request.body)
         return Response(Raw(canonical_object(ctx.request.body)))
 
-    # An approved request may call an external system, for which a standby has to wait.
+    # A request that needs an approval is *held*, and its client gets a wrapping token (`core/request/approvals/`). Unwrapping
+    # that token runs the request. The request may call an external system, for which a standby has to wait.
     @operation("wrapping/unwrap", update=WhichToken, calls_outside=True, works=Works.IN_NAMESPACES)
     def unwrap(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Unwrap a response or run an approved request, once."""
@@ -191,7 +194,8 @@ class ToolOperations:
     def lookup_wrapping(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Look up a wrapping token without unwrapping it."""
         info = wrapping.lookup(ctx, body.token)
-        approved_request(ctx, body.token)  # As in OpenBao, the token of a request is not valid before its approval.
+        # This raises for the token of a held request that is not approved yet. As in OpenBao, such a token is not valid.
+        approved_request(ctx, body.token)
         return Response(info)
 
     # loggers of this node
@@ -249,7 +253,8 @@ class ToolOperations:
 # -- tools --
 
 
-def _random(ctx: Context, body: RandomBytes, source: str, size: str) -> Response:
+def _random(ctx: Context, body: RandomBytes, *, source: str = "", size: str = "") -> Response:
+    """Return random bytes. `source` and `size` come from the path, and override the body's fields unless they are empty."""
     count = body.bytes
     if size:
         try:

@@ -1,10 +1,13 @@
-"""The contract test of growth, which walks all declared routes of a mount.
+"""The contract test of growth: no route of a mount may block the event loop for longer as its data grows.
 
-* With ten times the data, no step of the event loop does ten times the work, even with cold caches.
+* With ten times the data, no *step* (one iteration of the event loop) does ten times the work, even with cold caches.
 * A page of a list costs what it returns, once the names are cached.
 
 Each route gets a request. The directories that it lists are then filled with copies of their records, in two sizes, and
 the request is repeated on both states. Work is counted in storage operations, never in seconds.
+
+`metering.py` has the server that counts them. It can return to an earlier state, which is kept as a `Log`. A `Place` is a
+listed directory, named by its path below a *top* directory: the mount's storage, or an area of the core.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -97,28 +100,32 @@ class _Walk:
         self._vault = vault
         self._mount = mount
         self._bounded = bounded
-        self._examples = list(vault.served)
-        self._base = vault.log
+        self._examples = list(vault.served)  # the requests of `set_up`
+        self._base = vault.log  # the state after `set_up`, without any copies
         self._with_core = with_core
         # The directories whose subdirectories may be filled, by id. Each has the prefix of its names in `bounded` and in
         # messages: "" for the mount's storage, and for example "@identity/" for an area of the core.
         self._top_names = {view.mount_storage(found.uuid).directory.id: ""}
-        self._filled: dict[tuple[frozenset[Place], int], Log] = {}
-        self._last_names: dict[str, str] = {}
+        self._filled: dict[tuple[frozenset[Place], int], Log] = {}  # the cache of `_filled_state`
+        self._last_names: dict[str, str] = {}  # the cache of `_last_name`
 
     def fault_of(self, declared: Declaration) -> str:
         """Return how a route breaks the contract; empty if it does not."""
         for number, request in enumerate(self._requests(declared)):
             self._vault.restore(self._base)
             barrier = self._vault.view().barrier
-            probe = self._vault.measure(request)
+            probe = self._vault.measure(request)  # This first run shows which directories the request lists.
             if self._with_core:  # The barrier knows the areas that have been used.
                 self._top_names |= {top: f"@{area}/" for area, top in barrier.area_ids.items()}
             places = {place: top for place, top in probe.listed.items() if self._can_grow(place)}
-            is_for_new_name = number > 0  # Nothing is stored below a new name to be copied.
+            if not places:
+                continue
+            # A failure among the copies usually means that a directory had no record to copy. It is no fault if the request
+            # fails without copies, too, or if it is the second request: nothing is stored below its new name to be copied.
+            is_for_new_name = number > 0
             may_fail = probe.failure is not None or is_for_new_name
-            fault = self._fault_with_copies(declared, request, places, may_fail=may_fail) if places else ""
-            if fault.endswith(_NEEDS_RECORDS):
+            fault = self._fault_with_copies(declared, request, places, may_fail=may_fail)
+            if fault.endswith(_NEEDS_RECORDS):  # The request has failed among the copies, so fill fewer directories.
                 places = self._without_empty_queues(places) or places
                 fault = self._fault_with_copies(declared, request, places, may_fail=may_fail)
             if fault:
@@ -132,7 +139,7 @@ class _Walk:
         return {
             place: top
             for place, top in places.items()
-            if not self._top_names[place.top_id] or top.in_view(transaction).count(place.path, limit=1)
+            if self._is_of_mount(place) or top.in_view(transaction).count(place.path, limit=1)
         }
 
     def _fault_with_copies(
@@ -144,12 +151,13 @@ class _Walk:
         """
         among: dict[int, _Operations] = {}
         for copies in (MANY, FEW):
-            self._vault.restore(self._state(places, copies))
+            self._vault.restore(self._filled_state(places, copies))
             cost = self._vault.measure(request)
             if cost.failure is not None and not may_fail:
                 return f"it fails with {cost.failure!r}; {_NEEDS_RECORDS}"
             among[copies] = self._operations(declared, request, cost)
-            if max(among[MANY]) < MANY:  # less than one operation for each record
+            among_many = among[MANY]
+            if max(among_many.of_step, among_many.of_page) < MANY:  # less than one operation for each record
                 return ""
         step_fault = _fault_of_growth("one step", among[FEW].of_step, among[MANY].of_step)
         return step_fault or _fault_of_growth("a page of one name", among[FEW].of_page, among[MANY].of_page)
@@ -166,7 +174,8 @@ class _Walk:
                 of_page = max(of_page, sum(warm.steps) + warm.cached_names)
         return _Operations(of_step, of_page)
 
-    def _state(self, places: Mapping[Place, Directory], copies: int) -> Log:
+    def _filled_state(self, places: Mapping[Place, Directory], copies: int) -> Log:
+        """Return the state after `set_up`, with this many copies in each of the places."""
         key = frozenset(places), copies
         if key not in self._filled:
             self._vault.restore(self._base)
@@ -179,6 +188,9 @@ class _Walk:
     def _can_grow(self, place: Place) -> bool:
         return place.top_id in self._top_names and not _is_among(self._name_of(place), self._bounded)
 
+    def _is_of_mount(self, place: Place) -> bool:
+        return not self._top_names[place.top_id]
+
     def _name_of(self, place: Place) -> str:
         return self._top_names[place.top_id] + place.path
 
@@ -186,6 +198,7 @@ class _Walk:
         """Yield the last example of a route, and the same for a new record; without one, a made-up request."""
         example = next((each for each in reversed(self._examples) if self._is_for(each, declared)), None)
         if example is None:
+            # A listing such as `metadata/{path...}` is sent for its top folder, without the placeholder.
             is_folder = declared.operation.is_listing and declared.pattern.endswith("...}")
             pattern = declared.pattern.rpartition("{")[0] if is_folder else declared.pattern
             yield self._made_up(declared.operation, self._path_of(pattern))
@@ -210,6 +223,7 @@ class _Walk:
         return pattern
 
     def _last_name(self, parent: str) -> str:
+        """Return the name for a placeholder: the last that its parent path lists; `EXAMPLE` if that is listed, or none is."""
         if parent not in self._last_names:
             self._vault.restore(self._base)
             names = _names_of(self._vault.measure(self._made_up(Operation.LIST, parent)))

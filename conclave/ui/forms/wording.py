@@ -1,7 +1,11 @@
-"""The labels and hints of fields, and the defaults that their switches show.
+"""The labels and hints of the fields in forms, and the defaults that their *switches* (checkboxes) show.
 
-A file in `words/` has a table for each Struct, named by its module below `conclave`. An entry is `field = ["Label", "Hint"]`;
-a label alone keeps the API's description as its hint. Other fields get a label from their name.
+Forms are generated from the Structs that declare the API's fields. The TOML files in `words/` reword these fields for people.
+They have a table for each Struct, named by its module below `conclave` and its class: `["core.tokens.roles.RoleFields"]`. An
+entry is `field = ["Label", "Hint"]`, or `field = "Label"`, which keeps the API's description as the hint. Other fields get a
+label from their name.
+
+`switches.toml` has tables with the same names. They give the value that each optional boolean has in a new record.
 """
 
 import re
@@ -31,8 +35,13 @@ def worded(field: Field) -> Field:
     if field.label:
         return field
     entry = WORDS.get(field.declared_by, {}).get(field.name) or filters.label(field.name)
-    label, hint = (entry, field.description) if isinstance(entry, str) else entry
-    return structs.replace(field, label=label, description="" if _words_in(hint) <= _words_in(label) else hint)
+    if isinstance(entry, str):
+        label = entry
+        hint = field.description
+    else:
+        label, hint = entry
+    only_repeats_label = _words_in(hint) <= _words_in(label)
+    return structs.replace(field, label=label, description="" if only_repeats_label else hint)
 
 
 def with_default(field: Field) -> Field:

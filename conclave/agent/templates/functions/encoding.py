@@ -1,4 +1,8 @@
-"""Base64, base32 and hashes. Decoded bytes need not be text, so a template can write a keystore."""
+"""Template functions for Base64, base32 and hashes: `OWN` has those of consul-template, and `SPRIG` those of Sprig.
+
+Decoded bytes need not be text, so a template can write a keystore. `text_of` carries any bytes in a string, and `bytes_of`
+gets them back.
+"""
 
 import base64
 import hashlib
@@ -19,7 +23,7 @@ def _encoder(encode: Callable[[bytes], bytes]) -> Function:
 
 
 def _decoder(decode: Callable[[bytes], bytes]) -> Function:
-    return of_text(lambda text: text_of(decode(bytes_of(text).translate(None, b"\r\n"))))
+    return of_text(lambda text: text_of(decode(bytes_of(text).translate(None, delete=b"\r\n"))))
 
 
 def _hash(name: str) -> Function:
@@ -27,7 +31,7 @@ def _hash(name: str) -> Function:
 
 
 def _bcrypt(password: str) -> str:
-    return bcrypt.hashpw(bytes_of(password), bcrypt.gensalt(10, b"2a")).decode()
+    return bcrypt.hashpw(bytes_of(password), bcrypt.gensalt(rounds=10, prefix=b"2a")).decode()
 
 
 def _htpasswd(user: str, password: str) -> str:
@@ -41,6 +45,7 @@ OWN: Final[Table] = {
     "base64Encode": _encoder(base64.b64encode),
     "base64URLDecode": _decoder(lambda data: base64.b64decode(data.translate(_FROM_URL), validate=True)),
     "base64URLEncode": _encoder(base64.urlsafe_b64encode),
+    # The key is the piped value: `{{ KEY | hmacSHA256Hex MESSAGE }}`.
     "hmacSHA256Hex": of_two_strings(lambda key, message: hmac.digest(bytes_of(key), bytes_of(message), "sha256").hex()),
     "md5sum": _hash("md5"),
     "sha256Hex": _hash("sha256"),

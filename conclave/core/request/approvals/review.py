@@ -1,4 +1,11 @@
-"""What one client may see of a request, and do with it."""
+"""What one client may see of a request that needs approvals, and do with it.
+
+A request that a control group guards is *held*: stored until others have approved it (`records.py`). Its id is the accessor
+of its wrapping token. A *factor* is one demand of the control group: a number of approvals by the members of some groups.
+
+Two parties appear here. The *requester* has sent the held request, with a token of the request's *home* namespace. The
+*client* is looking at that request now, and may be the requester, an approver, or an operator with `sudo`.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
@@ -33,7 +40,12 @@ type Find = Callable[[StateView, str], HeldRequest | None]
 
 
 class Review:
-    """An open request as its client sees it; with `history.find_ended`, an ended one.
+    """A held request as the client of `ctx` sees it. With `history.find_ended` as `find`, it is one that has ended.
+
+    Attributes:
+        token: the client's. `held.token` is the request's wrapping token.
+        is_member: whether the client is in a group of any factor.
+        is_own: whether the client has the requester's token or entity.
 
     Raises:
         RequestError: no open namespace at or below the client's has a request with this accessor.
@@ -58,7 +70,7 @@ class Review:
         self._acl = acl_of(ctx.view, self.token)
 
     def has(self, capability: str, route: str) -> bool:
-        """Tell whether the client has a capability on one of these routes, for this request."""
+        """Tell whether the client has a capability at `sys/control-group/<route>`, and may use it for this request."""
         return self._is_visible and (self._acl.is_root or capability in self._acl.capabilities(ROUTES + route))
 
     @cached_property
@@ -67,6 +79,7 @@ class Review:
 
     @cached_property
     def may_decide(self) -> bool:
+        """Whether the client is an approver, or an operator with `sudo`. Both may deny, but only the first may approve."""
         return self.is_approver or self.has("sudo", "requests/")
 
     @property
@@ -76,7 +89,10 @@ class Review:
 
     @property
     def is_listed(self) -> bool:
-        """Whether the client's lists have it. The history is only for the requester and the approvers."""
+        """Whether the client's lists show this request.
+
+        An ended one is only for the requester, the approvers, and the client that has denied it.
+        """
         if self.held.ending is None:
             return self.is_own or self.may_decide
         return self.is_own or self.is_approver or self.approvers.has_denied(self.token)
@@ -192,14 +208,15 @@ class Review:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether its object has changed, so that it cannot run."""
+        """Whether the request cannot run, because the object that it would overwrite has changed since it was sent."""
         return has_changed(self._preview, self.held)
 
     def effect(self) -> dict[str, Any]:
-        """Return the keys that it changes, or that it is outdated, if the client may know the secret's keys.
+        """Return which keys of a secret the request would change, or else that the request is outdated.
 
-        Only a client that may read the secret without an approval learns whether a value stays the same. Other approvers
-        get the names, but the requester does not, under any of their tokens.
+        A client that may read the secret without an approval gets the names of the keys, and, except for a patch, learns
+        whether a value stays the same. Other approvers get only the names. A requester who may not read the secret gets
+        nothing, under any of their tokens.
         """
         preview = self._preview
         nothing = {"changes": None, "is_outdated": False}
@@ -210,6 +227,7 @@ class Review:
             return nothing
         if self.is_outdated:
             return {"changes": None, "is_outdated": True}
+        # The request changes only settings or older versions, or was stored without a revision (`changes.py`).
         if not preview.has_keys or self.held.approval.revision is None:
             return nothing
         compares = may_read and not preview.is_patch
@@ -226,6 +244,7 @@ class Review:
         ctx = self._ctx
         held = self.held
         operation = Operation(self.held.approval.operation)
+        # Policies tell a creation from an update, but a client sends both as UPDATE.
         request = structs.replace(
             ctx.request,
             operation=Operation.UPDATE if operation is Operation.CREATE else operation,
@@ -262,7 +281,10 @@ class Review:
 
 
 def reviews(ctx: RequestContext, accessors: Iterable[str], find: Find = find_request) -> Iterator[Review | None]:
-    """Yield a result for each accessor, so that the caller can pause; None if the client's lists do not have it."""
+    """Yield the review of each accessor's request, or None if the client's lists do not show it.
+
+    Yielding None instead of skipping lets the caller pause after each accessor.
+    """
     for accessor in accessors:
         try:
             review = Review(ctx, accessor, find)
@@ -273,7 +295,7 @@ def reviews(ctx: RequestContext, accessors: Iterable[str], find: Find = find_req
 
 
 def approving_groups(view: StateView, token: TokenRecord) -> list[GroupHead]:
-    """Return the groups of a token that has the rule for approvers; otherwise none."""
+    """Return the groups of a token's entity, if the token may write `sys/control-group/authorize`; otherwise none."""
     if not token.entity_id or {"root", "update"}.isdisjoint(acl_of(view, token).capabilities(f"{ROUTES}authorize")):
         return []
     identities = Identities(view.above(token.namespace_id).area(AREA_IDENTITY), view.random, view.now_ns)

@@ -6,7 +6,8 @@
     revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
 
 The encrypted tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
-covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
+covers, and *tidy*, the job that removes expired records, visits only those. The certificates of one second share a
+directory, so a flush writes few pages.
 
 The first kind of record is *dated*: its path is sorted by both serial number and expiry. Others, such as imported
 certificates, need the index by time. `SerialStore` keeps the dated records, and passes the others to an
@@ -41,7 +42,8 @@ class Place(NamedTuple):
 
 
 PAUSE: Final = Place(-1, -1)
-"""Not a record. It follows each piece of a directory, so that each step of a walk takes bounded work."""
+"""Not a record. `by_expiry` yields it after reading each piece of a directory, so that its caller can let other requests run.
+It sorts before every real place, so `heapq.merge` passes it on at once."""
 
 
 class Expiring(Struct, frozen=True, array_like=True):
@@ -93,7 +95,7 @@ class IndexedSerialStore[R: Expiring]:
 
     def serials(self, storage: Storage, after: str = "") -> _Run:
         """Return the serial numbers after a given one."""
-        return _run(storage, f"{self._directory}/", len("1a/2/"), after)
+        return _run(storage, top=f"{self._directory}/", characters=len("1a/2/"), after=after)
 
     def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
         """Return up to `limit` serial numbers whose records expired before this second."""
@@ -112,6 +114,7 @@ class IndexedSerialStore[R: Expiring]:
             yield from sorted(place for place in found if place > after)
 
     def _path(self, serial: int) -> str:
+        # "1a:2b:…" lies in "1a/2/". A serial number of one byte has no third digit, so "1a" lies in "1a/0/".
         text = serial_text(serial)
         return f"{self._directory}/{text[:2]}/{text[3:4] or '0'}/{text}"
 
@@ -144,7 +147,7 @@ class SerialStore[R: Expiring]:
             self._others.remove(storage, serial)
 
     def serials(self, storage: Storage, after: str = "") -> list[_Run]:
-        """Return the serial numbers after a given one, in two runs."""
+        """Return the serial numbers after a given one, in two sorted runs: the dated records, and the others."""
         return [_run(storage, self._dated, _DATED_CHARACTERS, after), self._others.serials(storage, after)]
 
     def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
@@ -234,7 +237,7 @@ def _serials_before(storage: Storage, top: str, end: str, limit: int) -> list[in
     found: list[str] = []
     directories = _directories(storage, top, len(end), lambda below: below < end)
     while len(found) < limit and (directory := next(directories, "")):
-        found += next(_pieces(storage, directory, limit - len(found)))
+        found += next(_pieces(storage, directory, size=limit - len(found)))  # Only the first piece is read.
     return [int(name.replace(":", ""), 16) for name in found]
 
 

@@ -1,7 +1,14 @@
 """Keeps a mount's grants under the written rules that limit them, when the paths of its secrets change.
 
-Grants follow a moved mount and a new version of kv, but written rules do not. So such a change waits until each of those
-rules has a counterpart at the new paths: a denial, or the same rule.
+A *grant* gives somebody access at one path of a mount, and a *written* rule is one in the text of a policy. A written rule
+limits a grant in one of two ways (`core/policy/grants.py`):
+
+* It is a *guard*: it denies, demands an approval, or has another condition.
+* It is more specific than the grant, and lacks a capability that the grant gives.
+
+The paths of secrets change when their mount moves, and when a kv mount gets versions: `secret/a` becomes `secret/data/a`.
+Grants follow such a change, but written rules do not. So the change is rejected until each limiting rule has a
+*counterpart* at the new paths, in the same policy: a denial, or the same rule.
 
 For example, a group has a grant at `secret/`, and a policy denies `secret/payroll/*`. After a move to `kv/`, the grant would
 cover `kv/payroll/`, and the denial would not. So the move is rejected until the policy also denies `kv/payroll/*`.
@@ -26,6 +33,7 @@ from conclave.system.access.policies.explain import for_any_entity
 lazy from conclave.system.access.policies.lint import KV_V2_DIRECTORIES
 
 _BESIDE_READING: Final = frozenset({"list", "scan", "subscribe"})
+"""A rule that lacks only these capabilities does not count as a limit."""
 _DELETING: Final = ("delete/", "undelete/", "destroy/", "metadata/")
 """The further routes at which a grant can change a secret with versions."""
 
@@ -37,16 +45,19 @@ class _Limit(NamedTuple):
     rule: Rule
     pattern: str
     others: list[Rule]  # all rules of the policy
-    is_against_changes: bool  # whether it is no guard, and lacks a change that the grant gives
+    is_against_changes: bool  # whether it is no guard, and withholds more than `read` from the grant
 
 
 def check_move(old: StateView, mount: Mount, new: StateView, path: str) -> None:
-    """Raise `InvalidRequest` if such a rule would stay behind. Call it before the mount moves to a path in `new`."""
+    """Raise `InvalidRequest` if a limiting rule lacks its counterpart. Call it before the mount moves to a path in `new`."""
+    # A grant's home is the namespace that stores it: that of the mount, or one above. The paths of its rules and policies
+    # start there, so `start` is the path from the home to the mount's namespace.
     for home, start in homes_of(old):
         if new.namespace.is_within(home.namespace.id):
             before = start + mount.path
             after = new.namespace.path.removeprefix(home.namespace.path) + path
-            if literal_start(after) != after and any(Grants(home).near(mount.uuid, "")):
+            has_wildcard = literal_start(after) != after
+            if has_wildcard and any(Grants(home).near(mount.uuid, "")):  # The empty path finds all of its grants.
                 raise InvalidRequest(
                     "a mount with grants cannot have + or * in its path, which rules take for wildcards"
                 )
@@ -55,16 +66,22 @@ def check_move(old: StateView, mount: Mount, new: StateView, path: str) -> None:
 
 
 def check_versioning(view: StateView, mount: Mount) -> None:
-    """Like `check_move`, before a kv mount gets versions. Only a guard on the data holds at the other routes, too."""
+    """Like `check_move`, before a kv mount gets versions.
+
+    A secret then has several routes, and a guard at `data/` holds at the others, too. A rule that is no guard holds only at
+    its own route. So if it keeps a grant from changing a secret, it also needs a counterpart at each route in `_DELETING`.
+    """
     for home, start in homes_of(view):
         before = start + mount.path
         for limit in _limits_on(home, mount, before):
             if not _is_for_versions(limit, before):
-                areas = ("data/", *_DELETING) if limit.is_against_changes else ("data/",)
-                _require_counterparts(limit, [before + each + limit.pattern.removeprefix(before) for each in areas])
+                routes = ("data/", *_DELETING) if limit.is_against_changes else ("data/",)
+                within_mount = limit.pattern.removeprefix(before)
+                _require_counterparts(limit, [before + route + within_mount for route in routes])
 
 
 def _limits_on(home: StateView, mount: Mount, start: str) -> Iterator[_Limit]:
+    """Yield the rules of a namespace that limit its grants on a mount. `start` is the mount's path from that namespace."""
     granted: dict[str, set[str]] = {}  # the capabilities, by the path of the rule
     for grant in Grants(home).near(mount.uuid, ""):
         for path, capabilities in grant.terms.capabilities.items():
@@ -73,6 +90,7 @@ def _limits_on(home: StateView, mount: Mount, start: str) -> Iterator[_Limit]:
     if not granted:
         return
     for policy in filter(None, map(store.load, store.names())):
+        # Templates in the paths become wildcards. Line numbers are dropped, so that `_stands_for` can compare rules.
         rules = [structs.replace(each, path=for_any_entity(each.path), line=0) for each in policy.rules]
         for written, rule in zip(policy.rules, rules, strict=True):
             pattern = overlap(start + "*", rule.path)
@@ -92,17 +110,25 @@ def _is_guard(rule: Rule) -> bool:
 
 
 def _withheld(rule: Rule, granted: dict[str, set[str]]) -> set[str]:
-    """Return what the grants give, but not where this more specific rule applies. A template counts as a name."""
+    """Return the capabilities that less specific grants give, and that this rule lacks.
+
+    The rule has its path as written, so a template in it is as specific as a name, and not as wide as a wildcard.
+    """
     wider = (given for path, given in granted.items() if precedence(rule.path) > precedence(path))
     return set().union(*wider) - rule.capabilities - _BESIDE_READING
 
 
 def _is_for_versions(limit: _Limit, start: str) -> bool:
-    """Tell whether a rule is the counterpart of another one, and not about a folder with the name of a route."""
-    area, _, name = limit.pattern.removeprefix(start).partition("/")
+    """Tell whether a rule is itself the counterpart of another one, and so needs none.
+
+    Before a mount has versions, a rule for `secret/data/a` can mean two things. If its policy also has one for `secret/a`,
+    it was added for the change. Otherwise it is about a folder named "data", and needs `secret/data/data/a`. A guard counts
+    as added only if the rule for `secret/a` is a guard, too.
+    """
+    route, _, name = limit.pattern.removeprefix(start).partition("/")
     originals = [each for each in limit.others if each.path == start + name]
     is_like_original = any(_is_guard(each) or not _is_guard(limit.rule) for each in originals)
-    return area in KV_V2_DIRECTORIES and is_like_original
+    return route in KV_V2_DIRECTORIES and is_like_original
 
 
 def _require_counterparts(limit: _Limit, paths: list[str]) -> None:
@@ -120,13 +146,14 @@ def _has_counterpart(limit: _Limit, path: str) -> bool:
 
 
 def _stands_for(other: Rule, rule: Rule, after: str) -> bool:
-    """A rule that is no guard limits a grant only by being more specific, so a wider one cannot take its place."""
-    if overlap(after, other.path) != after:
+    """Tell whether `other` is a counterpart of `rule` at the new pattern `after`."""
+    if overlap(after, other.path) != after:  # It does not cover all of that pattern.
         return False
     if "deny" in other.capabilities:
         return True
     has_same_terms = structs.replace(other, path=rule.path) == rule
     if not has_same_terms:
         return False
+    # A rule that is no guard limits a grant only by being more specific, so a wider one cannot take its place.
     is_wider = other.path not in (after, rule.path)
     return not is_wider or _is_guard(rule)

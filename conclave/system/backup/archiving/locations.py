@@ -1,4 +1,9 @@
-"""Opens the place of an archive, and checks it when it is configured."""
+"""Opens the place of an archive, and checks it when it is configured.
+
+An *archive* is a continuous backup, and its *place* is its bucket or directory. It consists of *bases*, which are full
+snapshots, and of *segments* with the log entries between them. The *mark* is a segment that the cluster remembers writing. A
+place that does not reach the mark lacks the newest backups. `archive_settings.py` explains the settings.
+"""
 
 import asyncio
 import os
@@ -67,22 +72,27 @@ async def checked(
     may_begin_again: bool,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
-    """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
+    """Try the place of changed settings, and return the settings adjusted to it. Another cluster's archive is only read.
 
     Args:
+        takes_over: whether this cluster is to replace another one as the archive's writer (`claims.py`).
+        is_forced: whether it does so even if a primary is still working there.
         keeps_bases: whether `retain` grows to the number of bases in the place, and in a take-over to its last retention.
-        may_begin_again: whether a place that lacks the newest backups counts as a new one.
-        try_place: `Trial.run`.
+        may_begin_again: whether a place that lacks the newest backups counts as a new one, which gives those backups up.
+        try_place: `Trial.run` in `trial.py`; it returns whether the place honours conditional writes.
 
     Raises:
         InvalidRequest, StorageError: the place cannot be used.
     """
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
+    # These are the settings with this cluster as the owner, or None if it may only read the archive.
     writable = await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced)
     if writable:
-        is_same_place = writable.url == archive.store.url()
-        needs_newest_backups = may_begin_again and not settings.may_be_empty  # or else it counts as a new place
-        if is_same_place and (not needs_newest_backups or await reaches(archive, writable.mark)):
+        is_known_place = writable.url == archive.store.url()
+        if is_known_place and may_begin_again and not settings.may_be_empty:
+            is_known_place = await reaches(archive, writable.mark)
+        if is_known_place:
+            # `owned` sets `may_be_empty` if it finds no segment. But if a known place has had segments, that is a loss.
             writable = structs.replace(writable, may_be_empty=writable.may_be_empty and settings.may_be_empty)
         else:  # The settings of a new place have no `url`.
             writable = structs.replace(writable, url="", mark=Mark())
@@ -103,9 +113,13 @@ async def checked(
 class _LimitedDirectory(DirectoryStore):
     """A directory that stays within `allowed_paths` and `local_max_space`, and leaves space for the node's own data.
 
-    Without `may_create`, a missing directory is an outage, such as an unmounted share.
-    So is one that ends before `mark`, unless that is None: it may be a mount point on this node's own disk.
-    A share can vanish or return during a listing, so it is checked before and afterwards.
+    The directory is often a network share. While that is not mounted, the path is missing, or is a bare mount point on this
+    node's own disk. Neither must be taken for an empty archive, so `check` reports both as an outage. A share can vanish or
+    return during a listing, so it is checked before and afterwards.
+
+    Args:
+        may_create: whether a missing directory is acceptable.
+        mark: returns the mark that the directory must reach, which a bare mount point does not; None to skip that check.
     """
 
     def __init__(
@@ -127,12 +141,17 @@ class _LimitedDirectory(DirectoryStore):
 
     async def resolve(self) -> None:
         """Follow symbolic links, so that a directory has one URL; raises like `check`."""
+        # `_run` calls a function in a thread. Its first two arguments are the verb and the object's name for error messages.
         self._path = Path(await self._run("use", "", lambda: os.path.realpath(self._path)))
+        # `check` reads the mark through this plain store. The methods of this class would call `check` again.
         self._unchecked = Archive(DirectoryStore(self._path), self.archive.file_prefix)
         await self.check()
 
     async def check(self, wanted_bytes: int = 0) -> None:
-        """Raise `ObjectStoreError` unless this much may be written. A symbolic link can appear at any time."""
+        """Raise `ObjectStoreError` unless the directory is usable, and this much may be written.
+
+        The path is compared with `allowed_paths` each time, because a symbolic link can appear at any time.
+        """
         await self._run("use", "", partial(self._check_disk, wanted_bytes))
         mark = self._mark()
         if mark and not await reaches(self._unchecked, mark):
@@ -164,6 +183,7 @@ class _LimitedDirectory(DirectoryStore):
     @override
     async def read(self, name: str) -> bytes | None:
         if (content := await super().read(name)) is None:
+            # The share may have been away. If it is back by the time of the check, the second read finds the object.
             await self.check()
             return await super().read(name)
         return content

@@ -1,9 +1,15 @@
 """Finds a path in a loaded snapshot, and decides whether the client may use what was there.
 
-Today's policies name paths, and a path may have had another owner. So beyond the pipeline's check:
+An operator can *load* a snapshot beside the live state. A request can then read a path in it, or *recover* that path: write
+its old content to the live state. The *source* is the path in the snapshot, and the *target* is the request's own path. A
+recovery is a *copy* if the two differ.
+
+Today's policies decide, but they name paths, and a path may have had another owner. For example, `secret/` may have been the
+payroll's mount then, and be another team's now. So beyond the pipeline's check:
 
 * A token only reaches the past of its own namespace and those below; not that of an earlier namespace with the same name.
 * A path needs `sudo` if it was in another namespace, or its mount has moved, or the paths in that mount have changed.
+  It also does if its mount is disabled today, and had grants that demanded an approval (`approvals.py`).
 * A namespace that is locked or sealed today is so in the snapshot, too.
 """
 
@@ -57,7 +63,8 @@ def source_path_of(ctx: RequestContext) -> str:
     """Return the path that a request reads in its snapshot, from the root namespace."""
     access = ctx.request.snapshot
     assert access is not None, "only such requests are planned for this package"
-    return access.source_namespace + access.source_path or ctx.view.namespace.path + ctx.request.path
+    named_source = access.source_namespace + access.source_path
+    return named_source or ctx.view.namespace.path + ctx.request.path
 
 
 def is_copy(ctx: RequestContext) -> bool:
@@ -66,12 +73,13 @@ def is_copy(ctx: RequestContext) -> bool:
 
 
 async def find_source(ctx: RequestContext, past: StateView) -> Source:
-    """Return the context of a request's source in the snapshot with this root namespace.
+    """Return the context of a request's source. `past` is the view of the snapshot's root namespace.
 
     Raises:
         RequestError: nothing was mounted there, or the client may not use it.
     """
     assert ctx.token_record is not None, "snapshots need a token"
+    # Policies are relative to the token's namespace, `home`. `whole` starts at the root namespace, and `path` at `home`.
     home = ctx.view.above(ctx.token_record.namespace_id)
     whole = source_path_of(ctx)
     acl = acl_of(home, ctx.token_record)
@@ -82,26 +90,30 @@ async def find_source(ctx: RequestContext, past: StateView) -> Source:
         raise permission_denied()
     if is_copy(ctx) and not permits(at_home, path, Operation.READ):
         raise permission_denied()
-    today, _ = namespace_routing.descend(home, path)
-    start = past.namespaces.get(home.namespace.id)
-    if start is None or start.uuid != home.namespace.uuid:
+
+    # Find the path's namespace in the live state, and in the snapshot.
+    today, _ = namespace_routing.descend(home, path)  # This raises if that namespace is locked or sealed.
+    past_home = past.namespaces.get(home.namespace.id)
+    if past_home is None or past_home.uuid != home.namespace.uuid:
         raise NotFound("the namespace of this token is newer than the snapshot")
-    namespace, within = past.namespaces.descend(start, path)
+    namespace, within = past.namespaces.descend(past_home, path)
+    # If a namespace's own seal protects the records, their key comes from the live node.
     cipher = today.within(namespace).cipher
     view = NamespaceView(past, namespace, cipher.require_key() if cipher else None) if namespace.id else past
     location = view.router.locate(within, namespace)
     mount = location.mount
+
     needs_sudo = namespace.uuid != today.namespace.uuid
     if mount and not needs_sudo:
         needs_sudo = has_changed(mount, today) or has_lost_approvals(view, mount, today)
     if needs_sudo:
-        ruled = path.rstrip("/") + "/" if ctx.request.operation.is_listing else path
-        if {"root", "sudo"}.isdisjoint(acl.capabilities(ruled)):
+        path_in_policies = path.rstrip("/") + "/" if ctx.request.operation.is_listing else path
+        if {"root", "sudo"}.isdisjoint(acl.capabilities(path_in_policies)):
             raise PermissionDenied(NEEDS_SUDO)
     if location.mount is None:
         raise NotFound(f'the snapshot has no mount for "{path}"')
     await view.load_engines([location.mount])
-    return Source(ctx, plan_at(location, view), view, acl_within(acl, start, namespace))
+    return Source(ctx, plan_at(location, view), view, acl_within(acl, past_home, namespace))
 
 
 def has_changed(mount: Mount, today: StateView) -> bool:
@@ -116,11 +128,13 @@ def has_changed(mount: Mount, today: StateView) -> bool:
     if same is not None:
         is_in_other_namespace = owner.namespace.id != today.namespace.id
         return is_in_other_namespace or _has_other_paths(same, mount)
+    # The mount no longer exists. Today's policies for its path are about the mounts that have taken its place.
     successors = [each for each in today.router.mounts if each.overlaps(mount.path)]
     return any(_has_other_paths(each, mount) for each in successors)
 
 
 def _has_other_paths(current: Mount, earlier: Mount) -> bool:
+    # Another engine has other paths within the mount: version 2 of kv has `data/a` where version 1 has `a`.
     return current.path != earlier.path or current.engine_key != earlier.engine_key
 
 

@@ -1,4 +1,12 @@
-"""What a promotion may have set back. It cannot see the lost writes, so it names all that they could have rotated."""
+"""What the promotion of a secondary may have set back, for the report in its response (`report.py`).
+
+A secondary may lack the last writes of its primary. If one of them has rotated a database's password, the promoted cluster
+has a password that no longer works. The cluster cannot see the lost writes, so it names every credential and key that they
+could have rotated. `POSSIBLE` has the kinds of findings, each with its advice.
+
+The search is a *walk* (`walks.py`): a generator that yields None wherever other work may run, and yields a mount to have its
+engine imported. `tolerating` turns the failure of one part into a finding.
+"""
 
 import asyncio
 from typing import Final
@@ -14,7 +22,8 @@ from conclave.system.backup.setbacks.report import POSSIBLE, Kind, Setbacks
 from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating, walk
 
 SECONDS_MAX: Final = 5.0
-"""The cluster is the primary already, and its operator waits for the response to send clients there."""
+"""The search's time limit. The cluster is the primary already, and its operator waits for the response before sending
+clients there."""
 
 
 async def find_risks(node: LocalNode, *, is_lossless: bool) -> Setbacks:
@@ -27,7 +36,9 @@ async def find_risks(node: LocalNode, *, is_lossless: bool) -> Setbacks:
             if view.is_sealed and view.namespace.seal and not view.namespace.is_deleting:
                 risks.add(Kind.SEALED_NAMESPACES, view.namespace.path)
             yield None
-        for view in () if is_lossless else open_namespaces(root):
+        if is_lossless:
+            return
+        for view in open_namespaces(root):
             for mount in view.router.mounts:
                 yield from tolerating(risks, view.namespace.path + mount.path, _mount(risks, view, mount))
 
@@ -41,12 +52,16 @@ async def find_risks(node: LocalNode, *, is_lossless: bool) -> Setbacks:
 
 def _mount(risks: Setbacks, view: StateView, mount: Mount) -> Steps:
     storage = view.mount_storage(mount.uuid)
-    if not storage.directory.count(limit=1):
+    if not storage.directory.count(limit=1):  # An empty mount is not worth importing its engine.
         return
     yield mount
+    # An engine declares in `compared` the records that clients or external systems depend on, each with the kind of harm
+    # (`loss`) if it is set back.
     for compared in view.engines_of(mount).require(mount.engine_key).compared:
-        if compared.loss in POSSIBLE:
-            for path in paths_at(storage, compared.path):
-                if compared.values_of(record := storage.get(path, compared.record_type), view.now_ns):
-                    risks.add(compared.loss, view.namespace.path + mount.path + compared.name_of(path, record))
-                yield None
+        if compared.loss not in POSSIBLE:
+            continue
+        for path in paths_at(storage, compared.path):
+            record = storage.get(path, compared.record_type)
+            if compared.values_of(record, view.now_ns):  # A missing, empty or expired record has none.
+                risks.add(compared.loss, view.namespace.path + mount.path + compared.name_of(path, record))
+            yield None

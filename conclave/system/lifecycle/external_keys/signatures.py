@@ -1,4 +1,10 @@
-"""Reads a holder's public keys, and prepares and checks its signatures. Pure."""
+"""Reads the public half of an external key, prepares the calls to sign with it, and checks the signatures. Pure.
+
+The private half stays with its *holder*: an HSM, or another server's transit engine. `calls.py` has the calls to it.
+
+If the hash `algorithm` of an RSA signature is None, the client has encoded the input itself, usually as a *DigestInfo*: a
+digest with the id of its algorithm (RFC 8017, section 9.2). The holder then only pads and signs that input.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -14,10 +20,12 @@ from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.system.lifecycle.external_keys.calls import Call
 
 DIGEST_INFO_BYTES_MAX: Final = 83
-"""That of SHA-512. RSA signatures of longer chosen inputs can be combined into a decryption, also of a seal's ciphertext."""
+"""The length of a DigestInfo of SHA-512. A client that gets RSA signatures of longer inputs of its choice can combine them to
+decrypt a ciphertext of the same key. That could also be the ciphertext of a seal."""
 RSA_BITS_MIN: Final = 2048
-"""For a shorter key, even a digest is such an input."""
+"""With a shorter key, even a digest is long enough for that attack."""
 _UNHASHED: Final = (ed25519.Ed25519PublicKey, mldsa.MLDSA44PublicKey, mldsa.MLDSA65PublicKey, mldsa.MLDSA87PublicKey)
+"""The types of keys that sign the message itself, and no digest."""
 _RAW_BY_LENGTH: Final[dict[int, Callable[[bytes], PublicKeyTypes]]] = {
     32: ed25519.Ed25519PublicKey.from_public_bytes,
     1312: mldsa.MLDSA44PublicKey.from_public_bytes,
@@ -27,23 +35,28 @@ _RAW_BY_LENGTH: Final[dict[int, Callable[[bytes], PublicKeyTypes]]] = {
 
 
 def public_key_of(data: bytes) -> PublicKeyTypes | None:
-    """Decode the result of the call "public_key"."""
+    """Decode the result of the call "public_key": PEM, a raw key, or DER. Return None if the result is empty."""
+    if not data:
+        return None
     try:
         if data.startswith(b"-----BEGIN"):
             return serialization.load_pem_public_key(data)
-        return _RAW_BY_LENGTH.get(len(data), serialization.load_der_public_key)(data) if data else None
+        if load_raw := _RAW_BY_LENGTH.get(len(data)):
+            return load_raw(data)
+        return serialization.load_der_public_key(data)
     except ValueError, UnsupportedAlgorithm:
         raise InvalidRequest("the type of the key is not supported") from None
 
 
 def prepared(call: Call, public_key: PublicKeyTypes, algorithm: hashes.HashAlgorithm | None) -> Call:
-    """Return a call to sign as the holder gets it: with the digest instead of the message, where that is possible."""
+    """Check a call to sign, and return it in the form for the holder. Where possible, a digest replaces the message."""
     if isinstance(public_key, _UNHASHED):
         return Call("sign", call.key, call.data)
     if isinstance(public_key, rsa.RSAPublicKey) and public_key.key_size < RSA_BITS_MIN:
         raise InvalidRequest(f"an external RSA key needs at least {RSA_BITS_MIN} bits to sign")
     if algorithm is None:
-        if not isinstance(public_key, rsa.RSAPublicKey) or call.pss_salt_bytes is not None:
+        is_pkcs1_v15 = isinstance(public_key, rsa.RSAPublicKey) and call.pss_salt_bytes is None
+        if not is_pkcs1_v15:
             raise InvalidRequest("this signature needs a hash algorithm")
         if len(call.data) > DIGEST_INFO_BYTES_MAX:
             raise InvalidRequest(f"the input is too long: without a hash, it has at most {DIGEST_INFO_BYTES_MAX} bytes")

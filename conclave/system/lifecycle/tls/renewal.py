@@ -1,8 +1,14 @@
 """Keeps the certificate of a node's managed listeners valid. It only reads the state, so it needs no leader.
 
+A listener is *managed* if it has `tls_managed`. Its node then signs its certificate with the cluster's CA, which is in a
+record of the state (`records.py`). A node that does not know that CA yet signs with a *temporary* CA of its own
+(`issuing.py`). The file `ca.pem`, beside the certificate, has the CAs that clients on this machine trust.
+
 A client on this machine must never meet a certificate that `ca.pem` does not cover. So a change of the CA takes these steps:
 
     add the new CA to ca.pem ▸ wait ▸ replace the certificate ▸ wait ▸ drop the old CA from ca.pem
+
+One call of `_refresh` takes the first three steps. `run` then waits, and its next call takes the last step.
 """
 
 import asyncio
@@ -25,16 +31,18 @@ from conclave.system.lifecycle.tls.records import known_listener_ca
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 30.0
-"""For the clock and the files. A change of the record is noticed at once."""
+"""The time between two checks of the expiry and the files. A change of the CA's record is noticed at once."""
 GRACE_SECONDS: Final = 1.0
-"""For clients that have just read `ca.pem`, and for workers that still serve the old certificate."""
+"""The two waits in a change of the CA: for clients that have just read `ca.pem`, and for workers that still serve the old
+certificate."""
 
 
 class ManagedCertificate:
     """The certificate in one file.
 
     Attributes:
-        bundle: the cluster's CAs as the files have them, for a sealed node; the signing one is first.
+        bundle: the cluster's CAs in PEM, the signing one first. A sealed node cannot read their record, and takes them
+            from its files.
     """
 
     def __init__(
@@ -49,12 +57,16 @@ class ManagedCertificate:
         self._node = node
         self._names = names
         self._now = now
-        self._is_temporary = self._is_usable = False
-        self._failure = ""
+        self._is_temporary = False
+        self._is_usable = False  # whether `_refresh` has found a certificate with its key in the file
+        self._failure = ""  # why the last check has failed; empty if it has not
 
     @property
     def problem(self) -> str:
-        """What needs the operator even before an expiry; it names no file, because strangers can read it."""
+        """What is wrong with the certificate, apart from an expiry, as the end of a sentence; empty if nothing is.
+
+        The text names no file, because strangers can read it.
+        """
         if self._failure:
             return "cannot be renewed"
         return "is temporary, so only its own machine trusts it" if self._is_temporary else ""
@@ -96,10 +108,12 @@ class ManagedCertificate:
         while True:
             changed.clear()
             with self._watching(changed):
-                is_unchecked = not node.is_sealed and not node.store.gate.is_open
+                # The gate is closed while the node must not use its state, as during a check of that state. The CA's record
+                # cannot be read then, so the loop looks again soon.
+                is_record_unreadable = not node.is_sealed and not node.store.gate.is_open
                 is_new = await self._check(load)
                 report()
-                if is_new or is_unchecked:
+                if is_new or is_record_unreadable:
                     await asyncio.sleep(GRACE_SECONDS)
                     continue
                 with contextlib.suppress(TimeoutError):
@@ -108,7 +122,10 @@ class ManagedCertificate:
 
     @contextlib.contextmanager
     def _watching(self, changed: asyncio.Event) -> Iterator[None]:
-        """Set the event at each write of the record. Its storage key depends on the present barrier."""
+        """Set the event at each write of the CA's record, if the node is unsealed.
+
+        The record's storage key depends on the present barrier, so `run` subscribes anew for each check.
+        """
         with contextlib.ExitStack() as stack:
             if keys := self._node.keys:
                 area = area_id(keys.barrier, AREA_CLUSTER)
@@ -137,7 +154,8 @@ class ManagedCertificate:
         present, trusted = await asyncio.to_thread(files.read, self.path)
         self._is_usable = present is not None
         record = known_listener_ca(self._node)
-        issued = renewed(present, record, self._names, self._now())
+        issued = renewed(present, record, self._names, self._now())  # It is `present` itself if that may stay.
+        # The CA of the present certificate stays in `ca.pem` until the call after its replacement.
         in_use = [issued.ca, present.ca] if present else [issued.ca]
         if record:
             cluster_cas = parse(record.bundle)

@@ -1,7 +1,11 @@
-"""The policies and password policies of a namespace.
+"""Imports the policies and password policies of one namespace from a snapshot of Vault or OpenBao.
 
 A policy is never left out, and neither is a rule: it may deny something, or shadow a wider rule. A rule that Conclave cannot
 enforce denies its path instead.
+
+`namespace.source` has the snapshot's records. Each is imported within `namespace.item`, which swallows the error of an
+invalid record, undoes its writes, and names it in the import's report. An *obstacle* is an object of this cluster that is
+in the way of an imported one. Any obstacle makes the whole import fail.
 """
 
 import json
@@ -38,6 +42,7 @@ POLICIES: Final = "sys/policy/"
 PASSWORD_POLICIES: Final = "sys/password_policy/"  # noqa: S105  (no password: a path)
 
 _VAULTS_OWN: Final = RESERVED | {"control-group"}
+"""The built-in policies of Vault that are not imported."""
 _REWRITE: Final = "write the policy again in a form that Conclave accepts"
 _HEADING: Final = "# Changed by the import: rules that Conclave cannot enforce deny their paths.\n"
 _LABEL: Final = re.compile(
@@ -75,16 +80,19 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
             policy = _policy_of(namespace, name, record)
             existing = store.read(name)
             if existing is not None and (existing.text, existing.expires_ns) != (policy.text, policy.expires_ns):
+                # Every namespace starts with `default` and `default-ceiling`, at version 1. So those two are no obstacle.
                 if name not in (DEFAULT, CEILING):
                     obstacles.add(f"the policy {name}")
                 elif existing.version > 1:
                     text = "it replaces this cluster's changed policy, also for this cluster's tokens"
                     report.note(_path_of(namespace, name), text, "repeat the changes that you still need")
             store.put(policy)
-            former.note_stored(namespace.view, policy)
+            former.note_stored(namespace.view, policy)  # It may be a grant in the form of release 0.6.0.
         stored = store.read(name)
-        if stored is None:  # the report names it; without its denials, tokens could do more than before
-            store.put(StoredPolicy(name, _HEADING + _denial("*"), 1, namespace.view.wall_ns))
+        if stored is None:
+            # The import of this policy has failed, and the report says so. Without its denials, its tokens could do more than
+            # before. So a policy that denies everything takes its place.
+            store.put(StoredPolicy(name, _HEADING + _denial("*"), version=1, modified_ns=namespace.view.wall_ns))
         else:
             _check_rules(namespace, _path_of(namespace, name), stored.parsed)
 
@@ -111,7 +119,10 @@ def _policy_of(namespace: NamespaceImport, name: str, record: Record) -> StoredP
         check_size(rules, packed_rules)
     except InvalidRequest as error:
         report.note(path, f"it applies, but a write would be rejected: {error}", "split it before you change it")
-    if record.flag("AllowWildcardsInIdentityTemplates") | record.flag("AllowSlashesInIdentityTemplates"):
+    # Both flags are always read, because the report names each field that was not read as unknown.
+    allows_wildcards = record.flag("AllowWildcardsInIdentityTemplates")
+    allows_slashes = record.flag("AllowSlashesInIdentityTemplates")
+    if allows_wildcards or allows_slashes:
         denied = "Conclave denies the requests of an entity whose value in a template has a slash or a wildcard"
         report.note(path, denied, "give such entities policies without templates")
     version = 1 if record.get("DataVersion") is None else record.integer("DataVersion")
@@ -122,15 +133,19 @@ def _policy_of(namespace: NamespaceImport, name: str, record: Record) -> StoredP
         text,
         version,
         modified_ns,
-        record.flag("CASRequired"),
-        expires_ns,
-        packed_rules,
-        namespace.view.now_ns if expires_ns else 0,
+        cas_required=record.flag("CASRequired"),
+        expires_ns=expires_ns,
+        packed_rules=packed_rules,
+        granted_ns=namespace.view.now_ns if expires_ns else 0,
     )
 
 
 def enforceable(text: str) -> tuple[str, list[str]]:
-    """Return a valid document that grants no more than this one, and a sentence about each change."""
+    """Return a valid document that grants no more than this one, and a sentence about each change.
+
+    A valid document stays as it is. Otherwise, each invalid rule becomes a denial. If that does not make it valid, each path
+    that a regular expression finds in the text is denied; without any, everything is.
+    """
     try:
         _check(text)
     except InvalidPolicy:
@@ -142,7 +157,7 @@ def enforceable(text: str) -> tuple[str, list[str]]:
         _check(changed)
     except (hcl.HclError, InvalidPolicy) as error:
         labels = (_unescaped(quoted) or bare for quoted, bare in _LABEL.findall(text))
-        paths = dict.fromkeys(path for path in labels if path != "path")
+        paths = dict.fromkeys(path for path in labels if path != "path")  # In JSON, `"path": {` encloses the rules.
         problem = f"Conclave cannot read it ({error.problem}), so it denies all its paths"
         return _HEADING + "".join(map(_denial, paths or ["*"])), [problem]
     return changed, problems
@@ -164,6 +179,7 @@ def _check(text: str) -> None:
 
 
 def _with_denials(text: str) -> tuple[str, list[str]]:
+    """Write a document anew, with a denial for each invalid rule. Also return a sentence about each such rule."""
     body = hcl.parse(text, allows_colons=True).body
     rules = []
     problems = []
@@ -183,7 +199,7 @@ def _with_denials(text: str) -> tuple[str, list[str]]:
 def _denial(path: str) -> str:
     """Return a rule that denies a path; for an invalid path, everything with the same start."""
     try:
-        parse_rule(hcl.Item("path", (path,), hcl.Object((), 1), 1))
+        parse_rule(hcl.Item("path", (path,), hcl.Object((), 1), 1))  # This tries the rule `path "…" {}`, in line 1.
     except InvalidPolicy:
         path = _WILDCARD.split(path)[0] + "*"
     return f'path {_quoted(path)} {{ capabilities = ["deny"] }}\n'
@@ -211,7 +227,8 @@ def _lines(items: Iterable[hcl.Item], indent: str) -> Iterable[str]:
 
 
 def _quoted(text: str) -> str:
-    return json.dumps(text, ensure_ascii=False).replace("${", "\\u0024{")  # HCL would look for the closing brace
+    # In HCL, `${` starts an interpolation, and the parser would look for its closing brace. So that `$` is escaped.
+    return json.dumps(text, ensure_ascii=False).replace("${", "\\u0024{")
 
 
 def import_password_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
@@ -230,5 +247,6 @@ def import_password_policies(namespace: NamespaceImport, obstacles: Obstacles) -
                 path = f"{namespace.path}sys/policies/password/{name}"
                 namespace.run.report.note(path, "its randomness comes from the operating system, not from the seal")
                 source = ""
+            # A text that is too long to parse on the event loop is stored together with its parsed form.
             stored = passwords.StoredPasswordPolicy(text, source, parsed if len(text) > PARSED_AT_ONCE_MAX else None)
             storage.put(f"{passwords.DIRECTORY}/{name}", stored)

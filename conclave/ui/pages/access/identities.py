@@ -1,7 +1,10 @@
-"""The common part of entities and groups: show, create, edit and delete.
+"""The common part of the pages of entities and groups: show, create, edit and delete. A *record* is one of either kind.
 
-Links lead to a record by its id, which survives a rename. Its address by name leads there too, unless the token may only use
-names.
+A record has two addresses, like its paths in the API: `identity/group/id/ID` and `identity/group/name/NAME`. Links use the
+id, which survives a rename. The address by name redirects to the one by id, unless the token may only use names.
+
+Some new members of a group need a *review*: a page that shows the effect of the change, and asks for a confirmation
+(`membership.py`).
 """
 
 from collections.abc import Callable, Iterable
@@ -65,6 +68,8 @@ GROUP: Final = Kind("group", "Groups", "people", GROUPS)
 def _at[H: Handler](
     declare: Callable[[str], Callable[[H], H]], kinds: Iterable[Kind], *endings: str
 ) -> Callable[[H], H]:
+    """Return a decorator that applies `declare` to a handler once for each kind and each ending of its path."""
+
     def declare_all(handler: H) -> H:
         for kind in kinds:
             for ending in endings:
@@ -91,10 +96,10 @@ def kind_of(ctx: PageContext) -> Kind:
 @page("identity/entity/id", view="options")
 @page("identity/group/id", view="options")
 async def search_options(ctx: PageContext) -> Response:
-    """Respond with the matches for a picker."""
+    """Respond with the records that match the text in a *picker*, a form's control that suggests entities or groups."""
     reference = kind_of(ctx).reference
     text = clean_value(ctx.query.get("find", ""))
-    if reference == ENTITIES and ctx.query.get("of") == "anybody":
+    if reference == ENTITIES and ctx.query.get("of") == "anybody":  # This picker also offers users.
         reference = references.ANYBODY
     options = await references.options_of(ctx, ctx.path, reference, PAGE_NAMES, by_name="true", search=text)
     return ctx.render("access/options.html", options=references.worth_offering(reference, options or ()))
@@ -103,7 +108,14 @@ async def search_options(ctx: PageContext) -> Response:
 async def summaries_of(
     ctx: PageContext, kind: Kind, *, after: str = "", search: str = "", is_whole: bool = False
 ) -> list[tuple[str, Details]]:
-    """Return the paths and summaries of a page of records by name, and of one more. A list of names has no details."""
+    """Return the path and the summary of each record on one page, sorted by name, and of one more if there is a next page.
+
+    If the token may not list the ids, the names are listed instead, and a summary has only `name`.
+
+    Args:
+        after: the name that the page follows.
+        is_whole: whether `search` must be a whole name or alias.
+    """
     has_ids = (await ctx.api.permissions([kind.list_path])).allows(kind.list_path, "list")
     path = kind.list_path if has_ids else kind.names_path
     query = {"after": after, "limit": str(PAGE_NAMES + 1), "search": search}
@@ -148,10 +160,10 @@ async def _create_record(ctx: PageContext, form: Form, values: Details, list_url
     """Create an entity or a group, and redirect; None if the form has an error."""
     kind = kind_of(ctx)
     members = await _checked_members(ctx, form, values) if kind is GROUP else []
-    if await _is_taken(ctx, kind, name=values["name"]):  # the API would change that record
+    if await _is_taken(ctx, kind, name=values["name"]):  # The API would not reject it, but change that record.
         form.reject(InvalidRequest("this name is taken"), "name")
         return None
-    if members is None:
+    if members is None:  # `_checked_members` has put its error into the form.
         return None
     reply = await form.send(ctx, kind.path, values)
     if reply is None:
@@ -194,7 +206,7 @@ def _has_valid_name(form: Form, group: Details) -> bool:
 
 
 async def _add_members(ctx: PageContext, group: str, members: list[membership.Member]) -> list[str]:
-    """Add the members of a new group. Return a warning about those who need a review, which its page gives."""
+    """Add the members of a new group. Those who need a review are not added; return a warning that names them."""
     waiting = []
     for member in members:
         answer = await membership.preview(ctx, group, member)
@@ -226,7 +238,11 @@ async def edit(ctx: PageContext, key: str) -> Response:
 
 
 async def _form(ctx: PageContext, extra: list[Field], saved: Details) -> Form:
-    """Return the form of a record. The members of an existing group are changed on its page, each with a review."""
+    """Return the form of a record: the API's fields, except for `without`, and the `extra` ones.
+
+    `saved` has the present values, with an id if the record exists. The members of an existing group are not in the form:
+    they are changed on the group's page, each with a review.
+    """
     without = ["id", "name", "type", "scim_client_id", "disabled", "member_entity_ids"]
     if "id" in saved:
         without.append("member_group_ids")
@@ -240,7 +256,7 @@ async def _form(ctx: PageContext, extra: list[Field], saved: Details) -> Form:
 async def delete(ctx: PageContext, key: str) -> Response:
     kind = kind_of(ctx)
     record = await read(ctx, key)
-    address = await list_address(ctx, kind)  # the token's rights may end with the record
+    address = await list_address(ctx, kind)  # Ask first, because the token may have its rights through this record.
     await ctx.api.delete(ctx.path)
     return ctx.redirect(address or ctx.url(""), f"Deleted the {kind.name} {filters.known_as(record)}.")
 
@@ -286,6 +302,7 @@ async def find_option(ctx: PageContext, kind: Kind, text: str) -> Option | None:
 
 
 async def _is_taken(ctx: PageContext, kind: Kind, name: str) -> bool:
+    """Tell whether a record has this name, by a lookup or else by a listing; False if the token may do neither."""
     with suppress(PermissionDenied):
         return bool(await find(ctx, kind, name))
     with suppress(PermissionDenied):
@@ -295,6 +312,7 @@ async def _is_taken(ctx: PageContext, kind: Kind, name: str) -> bool:
 
 
 async def list_address(ctx: PageContext, kind: Kind) -> str:
+    """Return the address of the list of all records of a kind; empty if the token may not list them."""
     return _list_address(ctx, kind, await ctx.api.permissions([kind.list_path, kind.names_path]))
 
 
@@ -324,6 +342,7 @@ async def render(ctx: PageContext, record: Details, permissions: Permissions, **
         kind=kind,
         record=record,
         policies=await related.policy_links(ctx, permissions, record["policies"] or []),
+        # Each alias comes with whether the token may delete it.
         aliases=[(each, permissions.allows(alias_path(kind, each["id"]), "delete")) for each in aliases_of(record)],
         list_address=_list_address(ctx, kind, permissions),
         can_edit=permissions.allows(ctx.path, "update"),

@@ -1,4 +1,9 @@
-"""Leases: browse by prefix, renew and revoke; and those whose revocation keeps failing."""
+"""The pages of leases: browse by prefix, renew and revoke; and the *irrevocable* leases, whose revocation keeps failing.
+
+A lease's id starts with the path that has issued it, such as `database/creds/shop/`. So ids form a tree. The `name` in an
+address is either a prefix, which is empty or ends with a slash, or the id of one lease. To *force* a revocation removes the
+lease even if its engine fails to revoke the secret.
+"""
 
 import re
 from typing import Final
@@ -29,7 +34,8 @@ _OF_TOKEN: Final = re.compile(r"/h[0-9a-f]{64}[^/]*\Z")
 @page("sys/leases/lookup")
 @page("sys/leases/lookup/{name...}")
 async def show(ctx: PageContext, name: str = "") -> Response:
-    source = name.rpartition("/")[0]  # the events of a lease have the path that has issued it
+    # `follow` updates the open page after the events of a path. Those of a lease have the path that has issued it.
+    source = name.rpartition("/")[0]
     if not name or name.endswith("/"):
         ctx.follow(f"{source}*")
         return await _render_prefix(ctx, name, _lookup_form())
@@ -42,7 +48,7 @@ async def look_up(ctx: PageContext) -> Response:
     form = _lookup_form()
     if reply := await form.submit(ctx, _LOOKUP):
         return ctx.redirect(ctx.url(f"{_LOOKUP}/{reply.data['id']}"))
-    if form.error:
+    if form.error:  # Replace the API's message by one at the field.
         form.error = ""
         form.reject(InvalidRequest("no such lease: it is mistyped, has expired or was revoked"), "lease_id")
     return await _render_prefix(ctx, "", form)
@@ -90,26 +96,30 @@ async def irrevocable(ctx: PageContext) -> Response:
 async def force_irrevocable(ctx: PageContext) -> Response:
     name = ctx.form.get("lease_id", "")
     reply = await _force(ctx, name)
+    # The lease is still listed if `_force` could not look up its namespace, and so has sent the request to this one.
     if name in await _errors(ctx):
         raise InvalidRequest("this lease belongs to a namespace further down; force its revocation there")
     return _revoked(ctx, ctx.url(_IRREVOCABLE), name, reply)
 
 
 async def _errors(ctx: PageContext) -> dict[str, str]:
+    """Return the error of each irrevocable lease, by its id."""
     leases = (await ctx.api.read(_IRREVOCABLE, type="irrevocable"))["leases"]
     return {lease["lease_id"]: lease["error"] for lease in leases}
 
 
 async def _force(ctx: PageContext, name: str) -> Reply:
     """Force a prefix or a lease. A lease may be of a namespace further down, and only a request there removes it."""
-    found = await related.look_up_all(ctx, _LOOKUP, "lease_id", [] if name.endswith("/") else [name])
+    lease_ids = [] if name.endswith("/") else [name]
+    found = await related.look_up_all(ctx, _LOOKUP, "lease_id", lease_ids)  # This leaves out a failed lookup.
     namespace = found.get(name, {}).get("namespace_path", ctx.namespace)
     return await ctx.api.using(namespace=namespace).write(f"{_FORCE}/{name}")
 
 
 def _revoked(ctx: PageContext, address: str, name: str, reply: Reply) -> Response:
     what = f"the leases below {name}" if name.endswith("/") else "the lease"
-    return ctx.redirect(address, f"{'Revoking' if reply.status == 202 else 'Revoked'} {what}.", reply.warnings)
+    is_under_way = reply.status == 202  # Accepted
+    return ctx.redirect(address, f"{'Revoking' if is_under_way else 'Revoked'} {what}.", reply.warnings)
 
 
 def _lookup_form() -> Form:
@@ -132,11 +142,13 @@ def _parents(name: str) -> list[str]:
 
 
 def _address(ctx: PageContext, permissions: Permissions, prefix: str) -> str:
+    """Return the address of a prefix's page; empty if the token may not list that prefix."""
     path = f"{_LOOKUP}/{prefix}"
     return ctx.url(path) if permissions.allows_with_sudo(path, "list") else ""
 
 
 def _trail(ctx: PageContext, permissions: Permissions, name: str) -> list[tuple[str, str]]:
+    """Return the breadcrumbs above a name, as labels and addresses. The label of "database/creds/" is "creds/"."""
     parents = [(prefix.split("/")[-2] + "/", _address(ctx, permissions, prefix)) for prefix in _parents(name)]
     return [("Leases", ctx.url(f"{_LOOKUP}/")), *parents]
 
@@ -151,7 +163,8 @@ async def _listing(ctx: PageContext, prefix: str) -> Listing | None:
     """Return the names below a prefix; None if the token may list nothing.
 
     The default policy's rule for `sys/leases/lookup` also decides on listing the top level, and takes precedence over
-    `*`. A token that is denied there gets the prefixes of the mounts that it may list.
+    a rule for `*`. So a token may be denied at the top level, although it may list the prefixes below. It then gets the
+    prefixes of the mounts that it may list.
     """
     path = f"{_LOOKUP}/{prefix}"
     if prefix or (await ctx.api.permissions([path])).allows_with_sudo(path, "list"):

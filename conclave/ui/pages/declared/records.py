@@ -1,4 +1,14 @@
-"""The page of a record, which is an item of a collection or a setting, with its edit form and its deletion."""
+"""The page of a record, which is an item of a collection or a setting, with its edit form and its deletion.
+
+These pages are generated from the routes that an engine declares. `outline.py` defines their terms:
+
+* An *endpoint* is one pattern of paths, with its calls to read, write and delete.
+* A *collection* is a list and its items: `roles` and `roles/{name}`.
+* A *setting* is read and written at a path without placeholders: `config/urls`.
+* An *operation* is any other endpoint, such as `creds/{name}` for a role.
+
+A `Place` is the page's path within its mount, with the request and the token's permissions (`places.py`).
+"""
 
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -38,6 +48,8 @@ class Record(NamedTuple):
             return await self.place.read_if_set(self.endpoint, self.place.path)
         if self.endpoint.is_record:
             return await self.place.read(self.endpoint, self.place.path)
+        # A page must not read this item by itself: it has no read, or that has a side effect or returns a secret. So the page
+        # shows what the collection's list says about the item.
         listed = await self.place.listed(self.collection, self.name)
         if listed is None:
             raise NotFound
@@ -55,6 +67,10 @@ async def record_page(record: Record) -> Response:
     deletion = endpoint.calls.get(Operation.DELETE)
     can_delete = not is_unset and place.allows(deletion, place.path)
     is_read_on_request = not endpoint.is_record and place.allows(endpoint.read, place.path)
+    # `main_use` is empty if grants do not cover this kind of record, which then has no page of members.
+    has_members_page = bool(name and answers.main_use(place.ctx))
+    # The titles of an item's operations are relative to the start of its pattern, such as "roles/".
+    pattern_start = endpoint.pattern.partition("{")[0] if collection else ""
     return place.render(
         "record",
         title=record.title,
@@ -63,12 +79,12 @@ async def record_page(record: Record) -> Response:
         rows=rows_of(values, record.fields),
         is_unset=is_unset,
         person_address=await _person_address(record),
-        members_address=place.ctx.members_url(place.ctx.path) if name and answers.main_use(place.ctx) else "",
+        members_address=place.ctx.members_url(place.ctx.path) if has_members_page else "",
         summary=endpoint.update.declared.summary if endpoint.update else "",
         edit_address=place.url(place.path, view="edit") if can_edit else "",
         read_address=place.url(place.path, view="operation") if is_read_on_request else "",
         deletion=deletion if can_delete else None,
-        operations=place.operation_links(operation_paths, endpoint.pattern.partition("{")[0] if collection else ""),
+        operations=place.operation_links(operation_paths, within=pattern_start),
         command=_command(record),
     )
 
@@ -92,7 +108,7 @@ def _can_edit(record: Record, *, is_unset: bool) -> bool:
 
 
 def _command(record: Record) -> tuple[list[str], str, str]:
-    """Return the command that shows a record: its read, or else its list."""
+    """Return the command that shows a record, in the form of `Place.command`: its read, or else its list."""
     place, endpoint, collection, _ = record
     if endpoint.read:
         return place.command(endpoint.read, place.path)
@@ -110,7 +126,7 @@ async def _person_address(record: Record) -> str:
 
 
 async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Response:
-    """Show the edit form, or take it. A page of an engine may choose its fields."""
+    """Show the edit form, or save the submitted one. A page of an engine may choose its fields."""
     place, endpoint, collection, name = record
     try:
         saved = await record.load()
@@ -139,6 +155,7 @@ async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Re
 async def _save(record: Record, form: Form, values: dict[str, Any], *, is_new: bool) -> Response | None:
     """Write the record; None if the form has errors."""
     place = record.place
+    # A control is waived if the person has ticked its checkbox that accepts a loss, such as that of a stored secret.
     changed = [each for each in form.controls.values() if each.is_changed or each.is_waived]
     if not (changed or is_new):
         return place.ctx.redirect(place.url(place.path), "Nothing has changed.")
@@ -149,7 +166,7 @@ async def _save(record: Record, form: Form, values: dict[str, Any], *, is_new: b
         each.name: f"{each.label} cannot be removed; it is still {each.saved_text}"
         for each in await _stuck(record, form)
     }
-    if stuck and len(stuck) == len(changed):
+    if stuck and len(stuck) == len(changed):  # None of the changes has had an effect.
         for name, problem in stuck.items():
             form.reject(InvalidRequest(problem), name)
         return None
@@ -175,6 +192,7 @@ async def delete(record: Record) -> Response:
         check_confirmed(place.ctx, place.ctx.path)
     reply = await place.ctx.api.delete(place.whole(place.path))
     await place.load_permissions([], collection)
+    # Go to the nearest breadcrumb that has a link.
     address = next(address for _, address in reversed(place.trail(collection)) if address)
     return place.ctx.redirect(address, f"Deleted {name or 'the setting'}.", reply.warnings)
 

@@ -1,4 +1,11 @@
-"""Who has which level at a kv folder or secret, a role or a key. The address has the path as a grant names it."""
+"""The page of members: who has access to a kv folder or secret, a role or a key, with forms to grant and remove access.
+
+A *grant* gives its *subject* (a person, a group or a role) one *level* of access, such as `read`, at one path. The subjects
+are the *members*. The page's address has the path as a grant names it: `secret/shop/db`, without kv's `data/`.
+
+Policies can give access, too. So the page also asks `sys/access/who` for all *holders* of access, and shows those who are not
+just members. `pages/answers.py` sends such questions, and shows a dry run of each change for a review.
+"""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -18,6 +25,7 @@ from conclave.ui.pages.kv.store import KINDS, Store, is_folder
 from conclave.ui.routing import ANY_ENGINE, action, page
 
 ROWS_AT_FIRST: Final = 50
+"""The number of grants that are shown until somebody asks for all."""
 
 type Row = dict[str, Any]
 
@@ -27,9 +35,10 @@ type Row = dict[str, Any]
 @action("{name...}", "remove-grant", engine=ANY_ENGINE)
 async def show_members(ctx: PageContext, name: str) -> Response:
     path = ctx.mount.path + name
-    found = await ctx.api.read("sys/access/grants", path=path, limit=0 if "all" in ctx.query else ROWS_AT_FIRST)
+    limit = 0 if "all" in ctx.query else ROWS_AT_FIRST  # 0 means no limit.
+    found = await ctx.api.read("sys/access/grants", path=path, limit=limit)
     form = _form(found["levels"])
-    removal = Form([])
+    removal = Form([])  # It has no fields, and only carries the error of a removal.
     response = None
     match ctx.form.get("action"):
         case "grant":
@@ -41,7 +50,7 @@ async def show_members(ctx: PageContext, name: str) -> Response:
     await form.load(ctx)
     any_grant = POLICIES + GRANT_POLICIES
     permissions = await ctx.api.permissions([WHO, PERSON, any_grant])
-    store = Store(ctx) if ctx.mount.kind in KINDS else None
+    store = Store(ctx) if ctx.mount.kind in KINDS else None  # Only a kv mount has one.
     others = await _who_has_access(ctx, permissions)
     secret = None
     if store:
@@ -72,7 +81,11 @@ async def show_members(ctx: PageContext, name: str) -> Response:
 
 
 async def _who_has_access(ctx: PageContext, permissions: Permissions) -> answers.Answer:
-    """Ask who may make the main use of the page's object; the answer is empty if the token may not ask."""
+    """Ask who may send the typical request for the page's object, such as a read of a secret.
+
+    The answer is empty if the token may not ask. With many entities or tokens, the server skips the search, and the page
+    offers a link with `others` in its query, which insists on it.
+    """
     use = answers.main_use(ctx)
     if not (use and permissions.is_known and permissions.allows(WHO, "read")):
         return answers.Answer()
@@ -83,7 +96,9 @@ async def _who_has_access(ctx: PageContext, permissions: Permissions) -> answers
 def _without_members(holders: Iterable[Row], grants: list[Row]) -> list[Row]:
     """Return those who have access otherwise than as the subject of a listed grant.
 
-    Somebody can also name a grant among the policies of a user, a group or a token, which makes no member.
+    A holder's `through` has its *ways* to the access: each is a policy or grant, with the sources from which the holder has
+    it. The grant's name alone does not show that the holder is a member, because that name can also be among the policies of
+    another user, group or token. So one of the sources must be the grant's subject.
     """
     sources = {each["policy"]: _source_of(each) for each in grants}
 
@@ -91,6 +106,7 @@ def _without_members(holders: Iterable[Row], grants: list[Row]) -> list[Row]:
         start = sources.get(way["policy"])
         if start is None:  # This policy is not a listed grant.
             return False
+        # Both texts end with a space, so that "group ops" does not match "group ops2".
         return any(f"{each} ".startswith(start) for each in way["sources"])
 
     return [each for each in holders if not all(map(is_listed, each["through"]))]
@@ -138,7 +154,8 @@ async def _grant(ctx: PageContext, form: Form, path: str) -> Response | None:
     if "name" in values:
         values["name"] = references.name_in(values["name"])
     # A member has one level here. Access for a while comes on top of it, so that its end takes nothing else away.
-    return await answers.review(ctx, form, "sys/access/grant", values | {"path": path, "replace": "ttl" not in values})
+    is_permanent = "ttl" not in values
+    return await answers.review(ctx, form, "sys/access/grant", values | {"path": path, "replace": is_permanent})
 
 
 async def _remove(ctx: PageContext, form: Form, path: str) -> Response | None:

@@ -1,4 +1,12 @@
-"""The page of a secret, and the actions that hand out its values: reveal, export and share."""
+"""The page of a secret, and the actions that hand out its values: reveal, export and share.
+
+The page itself shows only the keys. It reads the secret's *outline*: a version with its state and its keys, and with values
+only if the token has no other way to the keys (`store.py`). The state is "live", "deleted", "destroyed" or "missing", or
+"unknown" if the token may not find out.
+
+An action reads the values when somebody asks for them. If the secret has changed since the page was loaded, the response has
+*news*: a sentence that says so, in the header `x-news` for `static/values.js`, or on the page of a shared link.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -29,14 +37,16 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
     if is_folder(name):
         return await folder_page(ctx, name)
     store = Store(ctx)
-    secret = await store.secret(name, store.path("rotate", name), _WRAP, AUDIT_SEARCH, WHO, *_EXPLANATIONS)
-    secret.store.follow(name)
+    # The token's permissions at these paths decide which buttons and links the page has.
+    linked_paths = (store.path("rotate", name), _WRAP, AUDIT_SEARCH, WHO, *_EXPLANATIONS)
+    secret = await store.secret(name, *linked_paths)
+    secret.store.follow(name)  # The open page is updated when the secret changes.
     version = version_in(ctx.query) if secret.store.is_versioned else 0
     newest = await secret.outline()
     if newest.state in ("missing", "unknown") and await is_only_folder(secret):
         return ctx.redirect(secret.store.url(f"{name}/"))
-    if not any(secret.may):
-        await secret.read()  # the denial names the missing rule
+    if not any(secret.may):  # The token has no right at all to this secret.
+        await secret.read()  # The server's denial becomes the error page, and names the missing rule.
     shown = newest
     if version and version != newest.version:  # Without a version, the page shows the newest.
         shown = await secret.outline(version)
@@ -107,7 +117,7 @@ async def _is_expected(secret: Secret) -> bool:
 
 @secret_action("reveal")
 async def reveal(ctx: PageContext, name: str) -> Response:
-    """Respond with the value of one key; for the editor, in the form that it takes."""
+    """Respond with the value of one key. With `format=editor`, it is the text for a field of the edit form."""
     key = key_in(ctx.form.get("key", ""))
     data, news = await _chosen_data(await open_secret(ctx, name), key)
     value = data[key]
@@ -147,7 +157,10 @@ async def share(ctx: PageContext, name: str) -> Response:
 
 
 async def _chosen_data(secret: Secret, key: str | None = None) -> tuple[dict[str, Any], str]:
-    """Return one key or all, of the form's `version` or else the newest; and a message if the page has `shown` another."""
+    """Return the data of one key or of all, and the news, which is empty if there is none.
+
+    The form's field `version` chooses the version, by default the newest. Its field `shown` has the version on the page.
+    """
     form = secret.store.ctx.form
     snapshot = await secret.read(version_in(form))
     if snapshot.state != "live" or (key is not None and key not in snapshot.data):

@@ -1,4 +1,8 @@
-"""Wraps text or JSON, and looks up and replaces wrapping tokens."""
+"""The tool pages that wrap text or JSON, and look up and replace wrapping tokens.
+
+Wrapping stores a value behind a token that can fetch it once. These pages also offer that token as a link to the page that
+unwraps it, and accept such a link in place of a token.
+"""
 
 import datetime as dt
 from typing import Any, Final
@@ -43,14 +47,17 @@ async def wrap(ctx: PageContext) -> Response:
 
 
 async def _wrapped(ctx: PageContext, form: Form, values: dict[str, Any]) -> Reply | None:
-    field = "lifetime"
+    """Wrap the form's content. After an error, show it at its field, and return None."""
     try:
         seconds = _seconds(values["lifetime"])
-        field = "content"
+    except InvalidRequest as error:
+        form.reject(error, "lifetime")
+        return None
+    try:
         body = _object(values["content"]) if values["format"] == "JSON" else {"text": values["content"]}
         return await ctx.api.write(WRAP, body, wrap_ttl_seconds=seconds)
     except (InvalidRequest, TooLarge) as error:
-        form.reject(error, field)
+        form.reject(error, "content")
         return None
 
 
@@ -80,7 +87,7 @@ async def look_up(ctx: PageContext) -> Response:
     form = token_form()
     token = take_token(ctx, form)
     reply = await form.send(ctx, LOOKUP, {"token": token}) if token else None
-    return await tool_page(ctx, "lookup", form, found=reply and with_expiry(reply.data))
+    return await tool_page(ctx, "lookup", form, found=with_expiry(reply.data) if reply else None)
 
 
 @page(REWRAP)
@@ -112,5 +119,7 @@ def with_expiry(wrapping: dict[str, Any]) -> dict[str, Any]:
 
 
 def _new_token(ctx: PageContext, reply: Reply | None) -> dict[str, Any]:
+    """Return the template's values for the wrapping token in a reply; both are None if there is no token."""
     wrapping = reply.wrap_info if reply else None
-    return {"wrapping": wrapping, "link": wrapping and ctx.origin + ctx.url(UNWRAP) + FRAGMENT + wrapping["token"]}
+    link = ctx.origin + ctx.url(UNWRAP) + FRAGMENT + wrapping["token"] if wrapping else None
+    return {"wrapping": wrapping, "link": link}

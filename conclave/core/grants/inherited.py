@@ -1,7 +1,15 @@
-"""Gives an object that returns, from a snapshot or from an engine's own backup, the approvals that it had.
+"""Gives an object the approvals that it had, when it is restored from a snapshot or from an engine's own backup.
 
-Only the approvals return, not the grants' rights, because somebody may have removed those meanwhile.
-`system/backup/recovery/approvals.py` adds the approvals that only a snapshot has.
+A *grant* gives a subject a level of access to an object, such as a role or a key (`records.py`). A grant with an *approval*
+also makes the subject's requests wait for approvers, even if a policy permits those requests. Here, "an approval" is short
+for such a grant. A grant names its object by a *place*: the id of a mount, and a path in that mount. It is stored in its
+*home*: the namespace of that mount, or one above it.
+
+A grant ends when its role or key is deleted, and does not cover another name or mount. So without this module, somebody
+could back up a transit key, restore it under another name, and use it there without an approval.
+
+Only the approvals return, not the grants' rights, because somebody may have removed those meanwhile. This module finds the
+approvals in the live state. `system/backup/recovery/approvals.py` adds those that only a snapshot has.
 """
 
 from collections.abc import Iterable, Iterator
@@ -24,29 +32,37 @@ from conclave.sdk.errors import InvalidRequest
 RESTORED: Final = (
     "The approvals of its grants apply again, but the grants give no rights; see `conclave access grants`."
 )
+"""The warning for a client whose request has brought approvals back."""
 
 
 def inherit_approvals(
     view: StateView, mount: Mount, kind: Grantable, name: str, *, old_mount_uuid: str, old_name: str
 ) -> bool:
-    """Give a restored role or key the approvals of its old place, and those that were set aside at its new place.
+    """Give a restored role or key the approvals of its old place, and those of a deleted object at its new place.
 
-    Returns whether it has lacked any of them.
+    Returns whether any approval was added.
+
+    Args:
+        mount, name: where the object is restored.
+        old_mount_uuid, old_name: where it was when the backup was made.
 
     Raises:
-        InvalidRequest: the rules of these approvals would take its name for a pattern.
+        InvalidRequest: an approval must be added, but its rules would take `name` for a pattern, as with "app*".
     """
     path = _path_of(kind, name)
-    places = ((old_mount_uuid, _path_of(kind, old_name)), (mount.uuid, path))
+    old_place = (old_mount_uuid, _path_of(kind, old_name))
+    new_place = (mount.uuid, path)
     lacking = []
     for home, _ in homes_of(view):
-        present = {_identity(each) for each in Grants(home).at(mount.uuid, path) if each.has_approval}
-        for old in _approvals_at(home, places):
-            if old.level not in kind.levels:  # A backup can name any mount.
+        present = {_approval_key(each) for each in Grants(home).at(mount.uuid, path) if each.has_approval}
+        for old in _approvals_at(home, (old_place, new_place)):
+            # A backup can name any mount, even one of another engine, whose grants have other levels.
+            if old.level not in kind.levels:
                 continue
+            # A grant's terms are its rules. Their paths contain the object's name, so they are made again for the new name.
             terms = terms_of(kind, name, old.level, has_approval=True)
             grant = structs.replace(old, mount_uuid=mount.uuid, path=path, terms=terms)
-            if _identity(grant) not in present:
+            if _approval_key(grant) not in present:
                 lacking.append((home, grant, mount))
     if lacking and WILDCARD.search(name):
         raise InvalidRequest(
@@ -57,47 +73,61 @@ def inherit_approvals(
 
 
 def put_approvals(found: Iterable[tuple[StateView, Grant, Mount]]) -> None:
-    """Store each approval once, without its rights. Each comes with the namespace that stores it, and with its mount."""
+    """Store each approval as a new grant without rights, and skip duplicates.
+
+    Args:
+        found: for each approval, its home, the grant as it applies to the restored object, and that grant's mount.
+    """
     seen = set()
     for home, grant, mount in found:
-        approval = home.namespace.id, mount.uuid, _identity(grant)
-        if approval in seen:
+        key = home.namespace.id, mount.uuid, _approval_key(grant)
+        if key in seen:
             continue
-        seen.add(approval)
-        # The original may still exist. A repeated step gives the same name.
+        seen.add(key)
+        # The original grant may still exist, so the new one needs another name. A grant's name ends in a hyphen and eight
+        # hexadecimal digits, which are replaced. The new digits are a hash and not random, so that a repeated step
+        # overwrites the grant that it has stored before.
         digest = sha256(f"{grant.name} {mount.uuid} {grant.subject.id} {grant.path}".encode()).hexdigest()
-        name = f"{grant.name.rpartition('-')[0]}-{digest[:8]}"
+        stem, _, _ = grant.name.rpartition("-")
+        name = f"{stem}-{digest[:8]}"
         Grants(home).put(structs.replace(grant.without_rights(), name=name), mount)
 
 
 def ids_with_approvals(home: StateView, mount_uuid: str) -> Iterator[str]:
-    """Yield the ids that today's approvals on a mount can name: its own, and those of its disabled copies.
+    """Yield the mount ids under which the live state may keep a mount's approvals: its own, and those of disabled copies.
 
-    A *copy* is a mount that a recovery made from this one. The approvals of a deleted role or key are kept under such a
-    copy, too (`Grants.set_aside`).
+    A *copy* is a mount that a recovery made from this one. When a copy is disabled, its approvals stay stored under its id.
+    When a role or key is deleted, its approvals move to a made-up copy that is never mounted (`Grants.set_aside`).
     """
     yield mount_uuid
     for copy in Grants(home).copies_of(mount_uuid):
-        if copy not in view_of_mount(home, copy).router.by_uuid:
+        is_mounted = copy in view_of_mount(home, copy).router.by_uuid
+        if not is_mounted:
             yield copy
 
 
 def binds(grant: Grant, today: StateView) -> bool:
     """Tell whether a grant has an approval that has not expired."""
-    return grant.has_approval and not 0 < grant.expires_ns <= today.now_ns
+    has_expired = 0 < grant.expires_ns <= today.now_ns  # An expiry of 0 means never.
+    return grant.has_approval and not has_expired
 
 
 def _approvals_at(home: StateView, places: Iterable[tuple[str, str]]) -> Iterator[Grant]:
-    """Yield the unexpired approvals at some paths, each of which follows the id of its mount."""
+    """Yield the unexpired approvals that a home keeps for these places, including those under disabled copies."""
     for mount_uuid, path in places:
-        for each in ids_with_approvals(home, mount_uuid):
-            yield from (grant for grant in Grants(home).at(each, path) if grant.path == path and binds(grant, home))
+        for stored_uuid in ids_with_approvals(home, mount_uuid):
+            for grant in Grants(home).at(stored_uuid, path):
+                # `at` ignores case and a final slash, so it can also find the grants of another object.
+                if grant.path == path and binds(grant, home):
+                    yield grant
 
 
-def _identity(grant: Grant) -> tuple[str, str, str, int]:
-    """Return the values in which two approvals on one mount can differ."""
+def _approval_key(grant: Grant) -> tuple[str, str, str, int]:
+    """Return a value that is equal for two approvals on one mount if they are duplicates."""
     return grant.subject.id, grant.path, grant.approvers_id, grant.expires_ns
 
 
 def _path_of(kind: Grantable, name: str) -> str:
+    # For example, the pattern "keys/{name}" and the name "orders" give "keys/orders". The replacement is a function, because
+    # `sub` would interpret the backslashes in a string.
     return PLACEHOLDER.sub(lambda _: name, kind.pattern)

@@ -1,11 +1,20 @@
-"""The table of all faults and notices. Pure, and without libraries, because the one-file client conclave.pyz includes it."""
+"""The table of everything that a node or a cluster can report about its health, each with its guide in the manual.
+
+A row is a `Check`, and a check that fails is a *condition*. A condition is either a *fault*, which needs a repair, or a
+*notice*, which only informs. `cluster/health.py` collects a node's own faults, and `status/judging.py` finds the rest.
+
+Pure, and without libraries, because the one-file client conclave.pyz includes it.
+"""
 
 from enum import Enum, IntEnum, auto, unique
 from typing import Final
 
 
 class Severity(IntEnum):
-    """The effect of a condition. Of two members, the one with the lower severity leads. Sent: the numbers never change."""
+    """The effect of a condition. Of two members, the one with the lower severity leads.
+
+    Nodes send these numbers to each other, so the numbers never change.
+    """
 
     WARNING = 0  # none: the node is healthy
     DEGRADED = 1  # it is unhealthy, and serves what it safely can
@@ -22,7 +31,7 @@ class Kind(Enum):
 
 
 def page_named(name: str) -> str:
-    """Return the path of a guide; it is an emergency unless the name has a directory."""
+    """Return the path of a guide. A name without a directory is that of a guide in `emergencies/`."""
     return f"docs/guides/{name}.md" if "/" in name else f"docs/guides/emergencies/{name}.md"
 
 
@@ -38,16 +47,17 @@ _OVERDUE: Final = "conclave report {at} {within} -kind=expired-secret -kind=over
 
 @unique
 class Check(Enum):
-    """The table of conditions. The worst come first.
+    """The table of conditions. The worst come first. A row has the arguments of `__init__`, in the order below.
 
     Attributes:
         label: its name in responses and metrics.
         severity: the effect of its failure.
-        page: its remedy in the manual.
+        kind: who finds it, and whether it is a fault.
+        page: the guide with its remedy. A row has the name that `page_named` takes.
         command: the next step, if one works and does no harm whatever the cause. `status/judging.py` drops or adapts it.
             `{at}` becomes the flag `-address`, `{within}` the flag `-namespace`, and `{subject}` the affected object, such as
             the name of an archive.
-        alerts: the alert rules that lead to its page.
+        alerts: the alert rules that lead to its page. A row separates them by spaces, and omits their prefix "Conclave".
     """
 
     STORE = "store", Severity.FAILED, Kind.NODE, "store-unavailable", "", "StoreUnavailable"

@@ -1,4 +1,8 @@
-"""Reads a store without being one of its nodes, for `operator migrate`. Nothing here writes to the store."""
+"""Reads an external store without being one of its nodes, for `operator migrate`. Nothing here writes to the store.
+
+The copy would miss later writes, so all nodes must be stopped. Two records show a running node (`records.py`): the leader
+keeps replacing the *head*, which names the leader and the end of the log, and each node keeps rewriting its *registration*.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -16,7 +20,11 @@ from conclave.storage.state.store import StateStore
 
 RUNNING: Final = "its nodes are still running; stop all of them first"
 RENEWED_SECONDS_MAX: Final = 13.0
-"""An idle leader changes even a renewable head within this time, whatever its timers: it writes the cluster's time."""
+"""The longest time for which a running leader leaves the head unchanged, whatever its timers.
+
+An idle leader with a *renewable* head renews its read lease without changing the head (`election.py`). But it still writes
+the cluster's time.
+"""
 
 
 class Unusable(ClusterError):
@@ -36,10 +44,13 @@ class OfflineStore:
         return head if head is not None and head.is_founded else None
 
     async def require_stopped(self, head: Head) -> None:
-        """Check that no node runs. A killed one leaves its registration, so this may take the time of one renewal.
+        """Check that no node runs.
+
+        A killed node leaves its registration behind, and the head may still name it as the leader. In that case, this
+        watches both records for as long as a running node would need to change one.
 
         Raises:
-            Unusable: one does.
+            Unusable: a node is running.
         """
         timing = self._timing
         clock = asyncio.get_running_loop().time
@@ -62,10 +73,14 @@ class OfflineStore:
     async def load(self, head: Head, machine: StateMachine, state: StateStore, applied: Callable[[], None]) -> None:
         """Apply all entries to an empty state. That includes the last batch, which a killed leader may have acknowledged.
 
+        Args:
+            applied: called after entries were applied, for a display of the progress.
+
         Raises:
             Unusable: a node is running, a newer version wrote the store, or it has gone back in time.
         """
-        if objection := history.objection(head, history.Position("", 0, None)):
+        nothing_applied = history.Position(cluster_id="", index=0, term=None)
+        if objection := history.objection(head, nothing_applied):
             raise Unusable(objection)
         try:
             await Cache(self._stored, machine, state, applied).catch_up(head, head.index)

@@ -1,10 +1,12 @@
 """Renews this node's certificate at half of its life, without a restart.
 
-An unsealed node has the authority's key in its own state, and signs for itself. A sealed node calls the leader, over a
-connection with its current certificate; the leader signs only for the member in that certificate. If the certificate of a
-sealed node expires while it is away, no peer accepts it until it is unsealed. So a disk that was not in use becomes worthless
-after one such lifetime, while a running cluster never waits for its operator. A stolen disk that is started in time remains a
-member until it is removed.
+Members connect to each other with certificates from the cluster's own CA, its *authority*. An unsealed node has the
+authority's key in its own state, and signs for itself. A sealed node calls the leader, over a connection with its current
+certificate; the leader signs only for the member in that certificate.
+
+If the certificate of a sealed node expires while the node is down or cut off, no peer accepts the node until it is unsealed.
+So a disk that was not in use becomes worthless after the lifetime of one certificate, while a running cluster never waits for
+its operator. A stolen disk that is started in time remains a member until it is removed.
 
 The authority is replaced in two steps (`authority.py`): members first trust both the old and the new one, and then drop the
 old one. Each step raises `Authority.serial` in the state. A node *follows* a step by signing a new certificate for itself, so
@@ -34,6 +36,7 @@ log = logging.getLogger(__name__)
 RETRY_SECONDS_MAX: Final = 600.0
 """The longest wait before a leader that could not sign is called again."""
 RETRIES_A_LIFE: Final = 100
+"""With short-lived certificates, the wait is shorter: their validity divided by this number."""
 RESPONSE_SECONDS_MAX: Final = 10.0
 
 CallLeader = Callable[[bytes, float], Awaitable[bytes]]
@@ -97,7 +100,7 @@ class Renewal:
         authority = self._authority()
         if authority is not None:
             if not authority.is_adopted(self._identity().authority_pem):
-                await self._renew()
+                await self._renew()  # If it succeeds, `_identity()` returns the new certificate from now on.
             if not authority.is_adopted(self._identity().authority_pem) or self._is_draining():
                 return
             self.serial = authority.serial
@@ -105,7 +108,10 @@ class Renewal:
         self.has_news = self._authority() != authority
 
     def _authority(self) -> Authority | None:
-        """Return the authority in the state, if this node is unsealed, and it is neither older nor another cluster's."""
+        """Return the authority in the state; None if this node is sealed.
+
+        Also None if that authority is older than the one of this node's certificate, or belongs to another cluster.
+        """
         stored = self._authority_key()
         if stored is None:
             return None
@@ -154,7 +160,7 @@ class Renewal:
         log.warning("cannot renew the certificate of this node yet; unseal it", extra={"days": days, "reason": reason})
 
     async def respond(self, request_pem: bytes, caller: str) -> bytes:
-        """Sign the request of a member; return nothing if this node cannot sign."""
+        """Sign the request of the member with the node id `caller`; return empty bytes if this node cannot sign."""
         member = self._record().named(caller)
         authority = self._authority()
         if member is None or authority is None:

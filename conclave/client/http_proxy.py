@@ -1,4 +1,8 @@
-"""The HTTP proxy in front of a server, from Vault's variables or the usual ones."""
+"""Chooses the HTTP proxy through which a client reaches a server, by the variables of the environment.
+
+The variables of Vault and OpenBao (`OWN_VARIABLES`) come first. Without them, the usual `HTTPS_PROXY` and `NO_PROXY` apply.
+Only a proxy with an `http://` address is supported.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -16,7 +20,7 @@ _OTHER_SCHEMES: Final = ("https://", "socks://", "socks4://", "socks4a://", "soc
 
 
 def unsupported(environment: Mapping[str, str]) -> list[str]:
-    """Return the variables with another kind of proxy. They are meant for other programs, and must not stop a command."""
+    """Return the variables with a SOCKS or HTTPS proxy. They are meant for other programs, and must not stop a command."""
     return [each for each in _ADDRESS_VARIABLES if environment.get(each, "").strip().startswith(_OTHER_SCHEMES)]
 
 
@@ -35,8 +39,8 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> str:
     if not (environment and address.startswith("https://")):
         return ""
 
-    own = variable(environment, *OWN_VARIABLES)[1]
-    proxy = proxies.proxy_url(own) if own else proxies.proxy_for(address, environment)
+    _, own_address = variable(environment, *OWN_VARIABLES)
+    proxy = proxies.proxy_url(own_address) if own_address else proxies.proxy_for(address, environment)
     if proxy and not (proxy.startswith("http://") and is_address(proxy)):
         raise CommandError("the address of the HTTP proxy is not a URL like http://proxy:3128")
     return proxy
@@ -44,7 +48,7 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> str:
 
 def is_address(url: str) -> bool:
     """Tell whether a client can connect to a URL."""
-    with suppress(ValueError):
+    with suppress(ValueError):  # The host or the port is malformed.
         if url.startswith(("http://", "https://")):
             parts = urlsplit(url)
             return bool(parts.hostname) and parts.port != 0

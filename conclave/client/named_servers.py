@@ -1,8 +1,10 @@
 """The servers that a user has named, in `~/.config/conclave/servers/`.
 
+A name stands for the flags that reach a server, such as its address and CA. So `-server=prod-eu` replaces all of them.
+
     NAME/server.json    its flags, by their names
     NAME/ca.pem         its CAs, if they were fetched by a fingerprint
-    NAME/login          the method and user of its last login, for advice
+    NAME/login          the method and user of its last login, to suggest the command for the next one
     NAME/…              its token (`stored_token.py`)
     .default            the name of the default server
 
@@ -25,7 +27,7 @@ FILE_FLAGS: Final = ("ca-cert", "ca-path", "client-cert", "client-key")
 FLAGS: Final = dict.fromkeys(("address", "namespace", *FILE_FLAGS, "tls-server-name"), str) | {"tls-skip-verify": bool}
 """The flags that a name stands for, and their types."""
 LOGIN_METHODS: Final = ("userpass", "ldap", "radius", "okta", "oidc", "github")
-"""Those that ask a person for the credentials."""
+"""The auth methods that ask a person for the credentials."""
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
 _FILE: Final = "server.json"
 
@@ -109,8 +111,15 @@ class NamedServers:
 
 def login_words(method: str, path: str, username: str = "NAME", role: str = "") -> list[str]:
     """Return the arguments of `conclave login` for one of the `LOGIN_METHODS`."""
-    pair = {"oidc": role and f"role={role}", "github": ""}.get(method, f"username={username}")
-    return list(filter(None, (f"-method={method}", f"-path={path}" if path != method else "", pair)))
+    words = [f"-method={method}"]
+    if path != method:
+        words.append(f"-path={path}")
+    if method == "oidc":
+        if role:
+            words.append(f"role={role}")
+    elif method != "github":
+        words.append(f"username={username}")
+    return words
 
 
 def home(environment: Mapping[str, str]) -> Path:

@@ -1,7 +1,11 @@
-"""Replaces values that Vault takes and this server cannot use by the nearest usable ones. Pure.
+"""Adapts a configuration file that was written for Vault: an unusable value becomes the nearest usable one. Pure.
 
-A configuration that works with Vault must not keep a node down, so the reader only warns of each replacement. A value that
-Vault rejects, too, is left as it is, and so is one of a key that Vault does not have: `values.py` rejects these.
+Vault accepts some values that this server cannot use, such as `tls_min_version = "tls10"`. A configuration that works with
+Vault must not keep a node down, so such a value is replaced, and the caller only warns of that.
+
+Two kinds of unusable values are left as they are, so that `values.py` rejects them: those that Vault rejects, too, and those
+of keys that Vault does not have.
+
 Source: the values with which Vault starts, measured.
 """
 
@@ -20,7 +24,9 @@ _NEVER_NEGATIVE: Final = frozenset(
 )
 """Keys whose negative values Vault rejects, too. Such a value is not replaced."""
 _URL: Final = re.compile(r"(?:(\w+)://)?([^/?#]+)(/?).*", re.DOTALL)
+"""Captures the scheme if there is one, the authority ("host:8200"), and the slash that begins a path."""
 _WITH_PORT: Final = re.compile(r"([\d.]+):\d+|\[([\da-fA-F:]+)\](?::\d+)?")
+"""Captures the IP address in "10.0.0.1:8200", "[::1]:8200" or "[::1]"."""
 _WEAK_CIPHER: Final = re.compile(r"TLS_\w+_WITH_(RC4_128_SHA|3DES_EDE_CBC_SHA)|TLS_RSA_WITH_AES_128_CBC_SHA256")
 
 
@@ -85,6 +91,7 @@ def _without_port(text: str) -> str:
 _REPLACEMENTS: Final[Mapping[str, Callable[[Any], Any]]] = {
     "api_addr": _api_url,
     "cluster_addr": _cluster_url,
+    # `CEREMONIES` has the names that this server supports: "rekey" and "generate-root".
     "enable_unauthenticated_access": lambda names: tuple(name for name in names if name in CEREMONIES),
     "leader_api_addr": _api_url,
     "proxy_protocol_authorized_addrs": _without_ports,

@@ -1,7 +1,9 @@
-"""The keys that restrict a server or a listener. Ignoring one would leave open what the operator has closed.
+"""Decides whether an unknown key in a configuration file is an error, because it was meant as a restriction.
 
-So a server, an agent or a proxy does not start if such a key is misspelt, in the wrong block, or not supported; nor with an
-unknown key that has the words of a restriction. Any other unknown key only causes a warning.
+A *restriction* is a key that limits a server or a listener, such as `tls_min_version`. Ignoring one would leave open what the
+operator has closed. So a server, an agent or a proxy does not start if a restriction is misspelt, in the wrong block, or not
+supported. Nor does it start with an unknown key whose words suggest a restriction. Any other unknown key only causes a
+warning.
 """
 
 import re
@@ -48,6 +50,7 @@ OF_SERVERS: Final = OF_LISTENERS | {
     "user_lockout",
 }
 SIMILARITY_MIN: Final = 0.8
+"""A key counts as a misspelling of a real one from this similarity on, which `difflib` measures from 0 to 1."""
 _RESTRICTING_WORDS: Final = re.compile(
     r"""
       chroot | jail | restrict | requir | enforc | redact | lockout | read_?only
@@ -56,9 +59,9 @@ _RESTRICTING_WORDS: Final = re.compile(
     """,
     re.VERBOSE,
 )
-"""They show the purpose of a key that resembles no real one, such as `tls_verify_client_cert`."""
+"""These words suggest a restriction in a key that resembles no real one, such as `tls_verify_client_cert`."""
 _RELAXING_WORDS: Final = re.compile(r"skip|insecure|unsafe|disable|prefer")
-"""They turn that purpose around, as in `tls_skip_verify`."""
+"""With one of these words, the key lifts a restriction instead, as `tls_skip_verify` does."""
 
 
 def client_certificate_problem(*, has_tls: bool, ca_file: str, is_disabled: bool) -> str:
@@ -89,7 +92,8 @@ def ignored_restriction(
         return ""
     known = set(known)
     spelling = key.lower().replace("-", "_")
-    meant = next(iter(get_close_matches(spelling, sorted({*known, *restricting}), 1, SIMILARITY_MIN)), "")
+    closest = get_close_matches(spelling, sorted({*known, *restricting}), n=1, cutoff=SIMILARITY_MIN)
+    meant = closest[0] if closest else ""
     if meant not in restricting:
         if _reads_like_restriction(spelling):
             return f"{key}: unknown key, so its restriction would not apply; correct or remove it"

@@ -1,6 +1,9 @@
-"""JSON as dataclasses, with the standard library alone: the client in one file has no msgspec.
+"""Converts between JSON and dataclasses with the standard library alone, because the client conclave.pyz has no msgspec.
 
-Pure. A type is a dataclass, `list[T]`, `tuple[T, ...]`, `dict[str, T]`, `dict[int, T]`, `T | None`, `str`, `int`, `float`,
+Pure. The reader follows the declared type through the text, and leaves only single values to the module `json`. So a field of
+the type `Raw` can get its text unchanged.
+
+A type is a dataclass, `list[T]`, `tuple[T, ...]`, `dict[str, T]`, `dict[int, T]`, `T | None`, `str`, `int`, `float`,
 `bool`, `datetime`, `Any` or `Raw`. A field's metadata can have its `name` in JSON. Errors never quote the text.
 """
 
@@ -27,7 +30,9 @@ def _reject(_text: str = "") -> NoReturn:
 
 
 _VALUES: Final = json.JSONDecoder(parse_constant=_reject)
-_ENDS: Final = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=_reject)  # converts no number
+"""Decodes a value. It rejects `NaN` and `Infinity`, which `json` would accept."""
+_ENDS: Final = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=_reject)
+"""Only finds the end of a `Raw` value. Its result is discarded, so `len` stands in for the conversion of numbers."""
 _NOT_SPACE: Final = re.compile(r"[^ \t\r\n]")
 _NOUNS: Final = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
 
@@ -60,7 +65,10 @@ def encode(value: Any) -> bytes:
 
 
 def members(record: Any) -> dict[str, Any]:
-    """Return the fields of a dataclass without None, and without defaults if the class sets `omits_defaults`."""
+    """Return the fields of a dataclass by their names in JSON.
+
+    A field is left out if it is None. If the class sets `omits_defaults`, a field is instead left out if it has its default.
+    """
     omits_defaults = getattr(record, "omits_defaults", False)
     found = {}
     for field in fields(record):
@@ -107,13 +115,16 @@ class _Reader:
         first = self.peek()
         origin = get_origin(kind)
         inner = get_args(kind)
-        if origin is UnionType:
+        if origin is UnionType:  # `T | None`
             is_null = first == "n"
             return self.read(Any if is_null else inner[0], name)
         if origin in (list, tuple):
             return origin(self.read(inner[0], f"an item of {name}") for _ in self._items("[]", name))
         if origin is dict:
-            return {inner[0](self._key()): self.read(inner[1], f"an entry of {name}") for _ in self._items("{}", name)}
+            key_type, value_type = inner
+            return {
+                key_type(self._key()): self.read(value_type, f"an entry of {name}") for _ in self._items("{}", name)
+            }
         if is_dataclass(kind):
             return self._record(kind, name)
         return datetime.fromisoformat(self._scalar(str, name)) if kind is datetime else self._scalar(kind, name)
@@ -140,14 +151,14 @@ class _Reader:
             elif self._is_strict:
                 raise Mismatch(f"{name} has an unknown field")
             else:
-                self.read(Raw, name)
+                self.read(Raw, name)  # This skips the value of the unknown field.
         for key, field in declared.items():
             if field.name not in values and _default(field) is MISSING:
                 raise Mismatch(f'{name} lacks "{key}"')
         return kind(**values)
 
     def _items(self, brackets: str, name: str) -> Iterator[None]:
-        """Yield once before each member; the caller reads it."""
+        """Consume a list or an object, as `brackets` says: "[]" or "{}". Yield before each member, which the caller reads."""
         if not self._take(brackets[0]):
             raise Mismatch(f"{name} must be {'a list' if brackets == '[]' else 'an object'}")
         if self.peek() != brackets[1]:

@@ -15,7 +15,9 @@ Listings cache names by storage key, so they decrypt each record only once. Corr
 The names of large directories are also cached in order (`sorted_names`). That cache follows the overlay's *feed*, which
 reports the storage key of each committed put and delete.
 
-The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits.
+The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits. The `Barrier` (`cipher.py`)
+has the keys: it encrypts records, and derives storage keys and the ids of directories. `storage/timings.py` explains the
+lines with `timing` and `TIMED_MASK`, which count operations for the metrics, and time a sample of them.
 Layout: docs/internals/storage.md; why: docs/internals/adr/0005-encrypted-names.md.
 """
 
@@ -41,6 +43,7 @@ Real paths are much shorter."""
 PIECE_RECORDS: Final = 512
 """Records per step of an operation that takes several."""
 _LENGTH_BYTES: Final = 2
+"""A decrypted record is the length of its name in this many bytes, then the name, then the value."""
 _DERIVED_BYTES: Final = 400
 DECODED_FACTOR: Final = 5
 """A cached result of `derived` takes about `_DERIVED_BYTES`, plus this many bytes for each byte of its record."""
@@ -73,7 +76,10 @@ class View(Protocol):
         """Return the view of the committed records."""
 
     def followers(self) -> MutableMapping[bytes, Follower] | None:
-        """Return `Overlay.followers`; None if there is no feed, so that sorted names cannot be cached."""
+        """Return the caches that follow the feed, by the id of their directory (`Overlay.followers`).
+
+        None if there is no feed, so that sorted names cannot be cached.
+        """
 
     def unsettled_keys(self, prefix: bytes, /) -> AbstractSet[bytes]:
         """Return the keys under a 16-byte prefix at which this view may differ from the committed records."""
@@ -102,10 +108,11 @@ class Directory:
         self._view = view
         self._barrier = barrier
         self._bucketing = bucketing
+        # The last path that `_locate` was given, and its result, because a write often follows a read of its record.
         self._last: tuple[str | None, tuple[bytes, bytes]] = (
             None,
             (b"", b""),
-        )  # A write often follows a read of its record.
+        )
         self.id = directory_id
 
     def directory(self, path: str) -> Directory:
@@ -227,7 +234,8 @@ class Directory:
         """
         path = _as_directory(path)
         left = limit
-        # A stack of directories, each with its id and the key of its marker. `_unmark_empty` removes the first one's marker.
+        # A stack of directories, each with its id and the key of its marker. A directory stays on it until it is empty, and
+        # its marker is deleted then. The first one has None instead, because `_unmark_empty` removes its marker.
         walk: list[tuple[bytes, bytes | None]] = [(self._barrier.descend(self.id, path), None)]
         while walk:
             directory_id, marker = walk[-1]
@@ -263,6 +271,7 @@ class Directory:
         """
         directory_id = self._barrier.descend(self.id, _as_directory(path))
         keys = self._view.keys(directory_id, cursor, limit)
+        # A cursor is the key to start at. The last key with a zero byte appended is the smallest key after it.
         return self._names(keys), keys[-1] + b"\0" if len(keys) == limit else b""
 
     def count(self, path: str = "", *, limit: int) -> int:
@@ -310,19 +319,19 @@ class Directory:
         return LargeListing(names, cache, Directory(self._view.committed(), self._barrier, directory_id), self)
 
     def name_under(self, key: bytes) -> str | None:
-        """Return the name of this directory's record with a storage key, as the feed tells it; None if there is none."""
+        """Return the name of this directory's record with a storage key, such as one from the feed; None if there is none."""
         return None if self._view.get(key) is None else self._names((key,))[0]
 
     def key_of(self, path: str) -> bytes:
-        """Return the storage key of the record at `path`, as the feed tells it."""
+        """Return the storage key of the record at `path`, which is the key that the feed reports for it."""
         return self._locate(path)[0]
 
     def keys_in(self, directory_id: bytes, start: bytes = b"", *, limit: int) -> Sequence[bytes]:
-        """Return storage keys of this directory or one below it, in order, from `start` on."""
+        """Return the storage keys in the directory with this id, in order, from `start` on. It is this one, or one below."""
         return self._view.keys(directory_id, start, limit)
 
     def unsettled_keys(self, directory_id: bytes) -> AbstractSet[bytes]:
-        """Return the storage keys of this directory or one below it whose changes are not committed yet."""
+        """Return the storage keys with uncommitted changes in the directory with this id, which is this one or one below."""
         return self._view.unsettled_keys(directory_id)
 
     def record_under(self, key: bytes) -> tuple[str, bytes] | None:
@@ -367,6 +376,7 @@ class Directory:
             parent_id = self._barrier.descend(self.id, parent + slash) if slash else self.id
             name = last.encode()
             key = self._barrier.child_key(parent_id, name)
+            # The start of the key then comes from a hash of the bucket, which the pattern has captured from the name.
             if self._bucketing is not None and (bucketed := self._bucketing.match(last)):
                 key = in_bucket(key, self._barrier.marker_key(parent_id, bucketed[1]))
             location = key, name

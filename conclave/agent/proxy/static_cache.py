@@ -1,7 +1,10 @@
-"""Caches key/value secrets while events tell of their changes. Source: Vault's page "Static secret caching".
+"""The proxy's cache of key/value secrets. Source: Vault's page "Static secret caching".
 
-A response is served only to the token that has read it, and only for the refresh interval: no event tells that a token has
-lost a right. Then the next request goes to the server, which checks the token again.
+The proxy subscribes to the server's events with its own token, and evicts a secret when an event reports its change. So a
+secret is cached only while events are arriving. Its `Subject` says which events concern it (`agent/mounts.py`).
+
+No event tells that a token has lost a right. So a response is served only to the token that has read it, and only for the
+refresh interval. After that interval, the next request goes to the server, which checks the token again.
 
 A *drop* evicts the entries whose `Subject` passes a test, after an event or a write through the proxy. A drop can overtake a
 read: the server sends version 1, the event of version 2 arrives, and only then would version 1 be stored. So the latest drops
@@ -99,7 +102,7 @@ class StaticCache:
         self._has_warned = False
         self._lock = threading.Lock()
         events.followers.append(self._follow_event)
-        events.gap_followers.append(lambda _: self.clear())
+        events.gap_followers.append(lambda _: self.clear())  # Events may have been missed.
         events.watch([EVERYTHING])
 
     def send(self, request: Request) -> Reply:
@@ -112,7 +115,7 @@ class StaticCache:
             return self._read(request)
         try:
             return self._forward(request)
-        finally:  # the writer's next read may come before the event
+        finally:  # Evict now, because the writer's next read may come before the event of its write.
             if request.method in ("PUT", "POST", "PATCH", "DELETE", "RECOVER"):
                 self._follow_write(_path_of(request))
 
@@ -129,7 +132,8 @@ class StaticCache:
         if is_folder or _CHANGE_OF_RIGHTS.search(f"/{path}"):
             self._drop(lambda _: True)
         else:
-            # Only the last segment of the name is compared. Evicting a secret too many costs just one read.
+            # Only the last segment of the name is compared: "db" of the pattern "secret/+/app/db". All patterns of a
+            # subject end alike. Evicting a secret too many costs just one read.
             self._drop(lambda subject: path.endswith(subject.patterns[0].rpartition("/")[2]))
 
     def _read(self, request: Request) -> Reply:
@@ -141,6 +145,8 @@ class StaticCache:
         if entry and is_live and now < min(entry.stored_at + self._settings.refresh_seconds, entry.expires_at):
             return hit(self._metrics, entry.body, entry.stored_at)
         try:
+            # A path with an entry is a key/value secret, so a response in another format is not a plugin's. It comes from a
+            # gateway in front of the server, and must raise (`client/origin.py`).
             reply = self._forward(request._replace(may_be_raw=False) if entry else request)
         except CommandError as error:
             if is_denial(error):
@@ -161,6 +167,7 @@ class StaticCache:
         return reply
 
     def _during_outage(self, key: bytes) -> Reply | None:
+        """Return the cached response in place of the server's failure, even if its refresh is due; None if it must not."""
         entry = self._entries.get(key)
         if entry is None or self._settings.refresh_behavior == "pessimistic" or time.time() >= entry.expires_at:
             return None
@@ -173,7 +180,7 @@ class StaticCache:
         metadata = (response.get("data") or {}).get("metadata")
         if response.get("mount_type") not in ("kv", "generic") or response.get("wrap_info"):
             return None
-        if isinstance(metadata, dict) and metadata.get("deletion_time"):
+        if isinstance(metadata, dict) and metadata.get("deletion_time"):  # The version will vanish at that time.
             return None
         namespace = request.headers.get("x-vault-namespace", "")
         try:
@@ -223,7 +230,10 @@ class StaticCache:
         return not denied
 
     def _store(self, key: bytes, entry: _Entry, drop_count: int) -> None:
-        """Keep an entry, unless it has changed since its request began. The oldest ones make room."""
+        """Keep an entry, unless a drop has concerned it since its read began. The oldest entries make room.
+
+        `drop_count` is the value of `_drop_count` at the start of that read.
+        """
         with self._lock:
             new_drop_count = self._drop_count - drop_count
             if new_drop_count > len(self._drops):  # A forgotten drop may have concerned this entry.

@@ -26,6 +26,7 @@ PGP_KEYS: Final = Flag(
     "pgp-keys",
     "Comma-separated files with one PGP public key per share: binary, Base64 or armored.",
 )
+# The flag for each numeric field of `sys/init`.
 _KEY_NUMBERS: Final = {"secret_shares": "key-shares", "secret_threshold": "key-threshold"}
 _RECOVERY_NUMBERS: Final = {"recovery_shares": "recovery-shares", "recovery_threshold": "recovery-threshold"}
 
@@ -83,8 +84,11 @@ def _init_status(call: Call) -> int:
 
 
 def _seal_is_automatic(call: Call) -> bool:
-    """With auto-unseal, the shares are for recovery."""
-    return not call.client.settings.show and bool(call.client.fetch("GET", "sys/seal-status").get("recovery_seal"))
+    # With `show`, the client prints its first request, as a curl command or a policy, instead of sending it. That request
+    # must be the one to `sys/init`.
+    if call.client.settings.show:
+        return False
+    return bool(call.client.fetch("GET", "sys/seal-status").get("recovery_seal"))
 
 
 def _show_init(call: Call, response: dict[str, Any], sent: dict[str, Any]) -> int:
@@ -99,7 +103,7 @@ def _show_init(call: Call, response: dict[str, Any], sent: dict[str, Any]) -> in
         recovery_keys_threshold=sent.get("recovery_threshold", 0),
         root_token=response.get("root_token", ""),
     )
-    if show_document(call, shown):
+    if show_document(call, shown):  # It has printed JSON or YAML.
         return EXIT_OK
     for title, keys in (("Unseal Key", shown["unseal_keys_b64"]), ("Recovery Key", shown["recovery_keys_b64"] or [])):
         for number, key in enumerate(keys, 1):

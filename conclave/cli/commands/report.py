@@ -1,4 +1,8 @@
-"""The report of stale and expiring objects. It needs `sys/reports`, which Vault and OpenBao do not have."""
+"""`conclave report`: lists stale and expiring objects. It needs `sys/reports`, which Vault and OpenBao do not have.
+
+A *finding* is one row of the report. The server returns the findings in pages. If there may be more, a page has `next`, which
+the following request sends as `after`.
+"""
 
 from typing import Any, Final
 
@@ -13,7 +17,7 @@ from conclave.formats.spreadsheet import csv_lines
 from conclave.formats.text import printable
 
 PAGE_FINDINGS: Final = 1000
-"""The most that a server returns at once."""
+"""The most findings that a server returns in one page."""
 COLUMNS: Final = ("kind", "path", "mount", "name", "owner", "due_time", "last_used_time", "unused_since", "detail")
 NO_REPORTS: Final = "this server has no reports; it needs a newer Conclave"
 _IN_TABLE: Final = ("kind", "path", "name", "owner", "detail")
@@ -46,24 +50,25 @@ def report(call: Call) -> int:
     $ conclave report -format=csv > report.csv
     """
     fields = _fields(call)
-    limit = call.flags.integer("limit")
+    limit = call.flags.integer("limit")  # 0: all findings
     findings: list[dict[str, str]] = []
-    warnings: dict[str, None] = {}
+    warnings: dict[str, None] = {}  # an ordered set, because pages may repeat a warning
     while True:
         wanted = min(limit - len(findings), PAGE_FINDINGS) if limit else PAGE_FINDINGS
         with doing("Error reading the report"):
             page = _page(call, fields | {"limit": str(wanted)})
-        if page.wrap_info is not None:
+        if page.wrap_info is not None:  # With -wrap-ttl, the response has only a wrapping token.
             return show_secret(call, page)
         findings += page.data["findings"]
         warnings |= dict.fromkeys(page.warnings or ())
         fields["after"] = page.data.get("next")
-        if not fields["after"] or 0 < limit <= len(findings):
+        has_reached_limit = 0 < limit <= len(findings)
+        if not fields["after"] or has_reached_limit:
             break
     if fields["after"]:
         warnings[f"The report stops after {limit} findings; there may be more."] = None
-    about = {name: page.data[name] for name in page.data if name != "next"}
-    _show(call, about | {"findings": findings, "warnings": list(warnings)})
+    last_page = {name: page.data[name] for name in page.data if name != "next"}
+    _show(call, last_page | {"findings": findings, "warnings": list(warnings)})
     show_warnings(call, list(warnings))
     return EXIT_OK
 

@@ -37,7 +37,18 @@ SEAL_SECONDS_MAX: Final = 10
 
 
 class Node:
-    """This machine's node during one run. `stack` releases the lock against other runs."""
+    """This machine's node during one run of `setup`.
+
+    A lock keeps other runs out. It is taken at once if the configuration's directory exists, and otherwise by the first
+    `save`, which creates that directory.
+
+    Args:
+        stack: releases that lock.
+
+    Attributes:
+        is_changed: whether this run has changed something; see `did`.
+        shares: the key shares from -shares-file; empty without that flag.
+    """
 
     def __init__(self, call: Call, machine: Machine, stack: ExitStack) -> None:
         self.call = call
@@ -59,6 +70,7 @@ class Node:
         self._is_locked = True
 
     def save(self, stage: Stage | None = None) -> None:
+        """Write `progress` to its file, with a new stage if one is given."""
         if not self._is_locked:
             self.machine.config.mkdir(0o750, parents=True)  # fails if another run was faster
             self._lock()
@@ -86,7 +98,7 @@ class Node:
 
     def clear(self) -> None:
         """Stop the server of an earlier run, which has no cluster, and check the machine."""
-        if self.progress.written:
+        if self.progress.written:  # An earlier run has written files.
             self.machine.stop()
         checks.before_changes(self.machine, self.progress, are_ports_own=False)
 
@@ -98,6 +110,7 @@ class Node:
         self.save()
         machine.prepare()
         files.install(wanted, machine, progress)
+        # A joining node has an *admission*: the cluster's settings for it, with a certificate for `key_pem`.
         admission = progress.admission
         if admission and progress.key_pem and progress.is_tls_managed:
             chain_and_key = admission.certificate_pem + admission.ca_pem + progress.key_pem
@@ -115,7 +128,14 @@ class Node:
         self.wait("respond", self.status)
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
-        """Repeat a request until its result is true. Raises `ServerError`, with the end of the server's log."""
+        """Repeat a request until its result is true.
+
+        Args:
+            what: the verb for the error "The server does not …", such as "respond".
+
+        Raises:
+            ServerError: the time is up, or the server has ended; with the end of the server's log.
+        """
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         absences = 0
         while True:
@@ -187,8 +207,8 @@ class Node:
             return prompt_shares(self.call, "the cluster", threshold)
         except Unreadable as error:
             raise CommandError(str(error)) from error
-        except CommandError:
-            self.call.warn("")
+        except CommandError:  # There was no input, as after Ctrl-D.
+            self.call.warn("")  # This ends the line of the prompt.
             return []
 
     def follow_address(self) -> None:
@@ -202,7 +222,7 @@ class Node:
             return
         for name in (each for each in servers.names() if servers.read(each) == old):
             login = TokenStore(environment, Settings(old["address"], server=name))
-            if login.file and (token := login.read()):
+            if login.file and (token := login.read()):  # `file` is None with a token helper.
                 TokenStore(environment, Settings(progress.address, server=name)).write(token)
             servers.write(name, self._server_flags())
         self.save()
@@ -225,6 +245,7 @@ class Node:
         is_new = name not in known
         if is_new:
             servers.write(name, flags)
+        # Once the setup is complete, a repeated run does not make a known server the default again.
         may_become_default = is_new or progress.stage is not Stage.MEMBER
         if not self._has_other_server(servers) and may_become_default:
             servers.set_default(name)

@@ -1,8 +1,9 @@
 """Slow hashes for the audit log, computed in a thread before the record is written.
 
-A batch has tens of thousands of strings, and each hash takes two microseconds, which would block the event loop. So a large
-request waits for its hashes before it is served, and a large response before it is sent. Small ones are hashed when they are
-recorded. This module defines which requests are large, and stores the hashes of large requests in progress.
+An audit record has a hash in place of each string of a request or response. A batch request can have tens of thousands of
+strings, and each hash takes two microseconds, which would block the event loop. So a large request waits for its hashes
+before it is served, and a large response before it is sent (`core/node/runner.py`). Small ones are hashed when they are
+recorded. This module defines which requests and responses are large, and stores the hashes of large requests in progress.
 """
 
 from collections.abc import Iterable
@@ -17,12 +18,15 @@ from conclave.sdk.engine import Request, Response
 LARGE_BODY_BYTES: Final = 64 << 10
 """Hashing this much takes about 3 ms."""
 LARGE_MEMBERS: Final = 500
-"""The same, as the number of members of a list or object in a response."""
+"""A response is large if its `data`, or a list or object directly within it, has more members than this."""
 _CONTAINERS: Final = (dict, list)
 
 
 class HashedRequests:
-    """The hashed fields of large requests in progress, for each device."""
+    """The hashed fields of large requests in progress, for each audit device.
+
+    A `Style` stands for a device: it has the device's hash functions and the format of its records.
+    """
 
     def __init__(self) -> None:
         self._fields: dict[str, dict[Style, Hashed]] = {}  # by the request's id
@@ -37,7 +41,7 @@ class HashedRequests:
         self._fields[request.id] = {style: style.encoded(hidden(data, style)) for style in styles}
 
     def get(self, request: Request, style: Style) -> Hashed | None:
-        """Return the fields as hashed for a device; None if they were not."""
+        """Return the fields as hashed for a device; None if `add` has not hashed them."""
         return self._fields.get(request.id, {}).get(style)
 
     def forget(self, request: Request) -> None:

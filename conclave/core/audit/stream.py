@@ -1,9 +1,10 @@
-"""A connection that accepts lines of any length without waiting for its reader.
+"""The connection of a socket audit device, which accepts lines of any length without waiting for its reader.
 
 The kernel's buffer holds a few hundred KiB, and much less on a new connection. The rest waits here, and a thread sends it. So
 a long record neither fails nor delays its request.
 
-A reader that accepts nothing for too long has stalled. If it does not resume, it loses the unread data, as after any broken
+The *reader* is the program at the other end. Each period of `seconds_max` in which it accepts nothing is a *stall*. After
+`STALLS_MAX` stalls in a row, the connection is given up. The reader then loses the unread data, as after any broken
 connection.
 """
 
@@ -17,7 +18,6 @@ from typing import Final
 WAITING_BYTES_MAX: Final = 1 << 20
 """If more than this is waiting, no further line is accepted."""
 STALLS_MAX: Final = 15
-"""How many time limits in a row a reader may miss before its connection is given up."""
 
 
 class LineStream:
@@ -25,10 +25,10 @@ class LineStream:
 
     Args:
         connection: connected and non-blocking; closed with this object.
-        seconds_max: how long the reader may accept nothing, and how long sending continues after the process's end.
+        seconds_max: the length of one stall, and how long sending continues after the main thread has ended.
 
     Attributes:
-        stall_count: the time limits that the reader has missed in a row, while data is waiting.
+        stall_count: the reader's stalls in a row, while data is waiting.
     """
 
     def __init__(self, connection: socket.socket, seconds_max: float) -> None:
@@ -36,7 +36,7 @@ class LineStream:
         self._socket = connection
         self._seconds_max = seconds_max
         self._lock = threading.Lock()  # protects everything below, and sending
-        self._waiting = bytearray()
+        self._waiting = bytearray()  # A thread runs `_send_rest` exactly while this is not empty.
         self._is_closed = False
         self._failure: OSError | None = None
 
@@ -54,7 +54,7 @@ class LineStream:
                     raise BlockingIOError(errno.EAGAIN, "the reader is too slow")
                 self._waiting += data
                 return len(data)
-            sent = self._sent(data)
+            sent = self._send_some(data)
             if sent < len(data):
                 self._waiting += memoryview(data)[sent:]
                 threading.Thread(target=self._send_rest, name="audit stream").start()
@@ -79,7 +79,8 @@ class LineStream:
             if not self._waiting:
                 self._socket.close()
 
-    def _sent(self, data: bytes | bytearray) -> int:
+    def _send_some(self, data: bytes | bytearray) -> int:
+        """Send as much as the kernel takes now, and return the number of these bytes."""
         try:
             return self._socket.send(data)
         except BlockingIOError:
@@ -87,6 +88,8 @@ class LineStream:
 
     def _send_rest(self) -> None:
         """Send the waiting data, in a thread."""
+        # This thread keeps the process alive after the main thread has ended. So it then gets a deadline: `seconds_max` from
+        # then if the reader is accepting data, and at once if the reader has stalled.
         deadline_seconds = None
         while True:
             is_writable = poll(self._socket.fileno(), select.POLLOUT, self._seconds_max)
@@ -97,7 +100,7 @@ class LineStream:
                 try:
                     if self.stall_count >= STALLS_MAX or (deadline_seconds and time.monotonic() >= deadline_seconds):
                         raise TimeoutError(errno.ETIMEDOUT, "the reader accepts no data")
-                    del self._waiting[: self._sent(self._waiting)]
+                    del self._waiting[: self._send_some(self._waiting)]
                 except OSError as error:
                     self._failure = error
                     self._waiting.clear()

@@ -2,8 +2,8 @@
 
 Suppose that a primary is cut off, and its secondary is promoted and renews the lease of a database account. The lease still
 expires on the old primary, which would drop an account that is in use. So an expired lease is *spared* if a secret in an
-external system may depend on it: it leaves the expiry table, but is not revoked. Once the doubt has ended, `expire_spared`
-revokes it.
+external system may depend on it: it leaves the expiry table, but is not revoked. Once this cluster knows that no other one
+can have renewed its leases, `expire_spared` revokes it.
 
 A spared token is invalid, but keeps its children and leases, so that a client can still revoke them. Those of its secrets
 that are in no external system need not wait. A *walk* through the token's tree finds and revokes them. The walk is a stored
@@ -15,9 +15,15 @@ list of visits, and each visit plans the next ones:
     HELD       the leases of a token  plans LEASE for each, and then CHILDREN for the token
     CHILDREN   its children           plans HELD for each
 
-Area `spared-leases`: `<last part of a lease id>` that id.
-Area `spared-walk`: `due.<namespace id>/<visit>:<name>` what is left of the walks; `row` where `expire_or_spare` continues.
-All namespaces share both. The steps are like those of `revocation.py`.
+The records are in two *areas*, directories of the state that all namespaces share:
+
+    area            path                                 value
+    spared-leases   <last part of a lease id>            that id
+    spared-walk     due.<namespace id>/<visit>:<name>    the data of a planned visit; see `_Visit`
+    spared-walk     row                                  where `expire_or_spare` starts; see `_ROW`
+
+The public functions are steps that `core/background/scheduler.py` repeats. Each passes over the first `skip` items, which
+have failed before, and handles at most `limit` further ones. It returns their number; 0 means that nothing is left.
 """
 
 from collections.abc import Iterator
@@ -35,24 +41,26 @@ from conclave.sdk.records import Records
 AREA_SPARED: Final = "spared-leases"
 AREA_WALK: Final = "spared-walk"
 _ROW: Final = "row"
-"""Release 0.3.0 left spared leases in the expiry table, and stored the key behind them here."""
+"""A record that only release 0.3.0 wrote. That release left spared leases at the start of the expiry table, and stored here
+the storage key from which the other leases follow."""
 
 
 class _Visit(StrEnum):
-    LEASE = "lease"  # The record has its id.
-    HELD = "held"  # The leases of a token; the record has a cursor.
-    CHILDREN = "children"  # Its children, likewise.
+    LEASE = "lease"  # The visit's name is the last part of the lease's id, and its data is the whole id.
+    HELD = "held"  # The name is a token's, and the data is a cursor in the listing of that token's leases.
+    CHILDREN = "children"  # The name is a token's, and the data is a cursor in the listing of its children.
 
 
 def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float) -> int:
-    """Revoke or spare expired leases. Those that were issued after `until_ns` are never spared.
+    """Revoke or spare expired leases. Spared ones count for no quota.
 
-    Spared ones count for no quota.
+    Another cluster can only have renewed the leases that were issued up to `until_ns`, so later ones are revoked. The
+    exception is a sealed namespace, whose expired leases are all spared.
     """
     first_row = view.area(AREA_WALK).get(_ROW) or b""
     expired, looked_at = leases_of(view).due(view.now_ns, limit, skip, first_row)
     for lease in expired:
-        owner = view.above(namespace_id_in(lease.id))
+        owner = view.above(namespace_id_in(lease.id))  # the view of the lease's namespace
         is_spared = owner.is_sealed or (lease.issued_ns <= until_ns and _may_reach_outside(owner, lease))
         if is_spared:
             view.area(AREA_SPARED).put(last_part(lease.id), lease.id.encode())
@@ -64,6 +72,7 @@ def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float) -> 
 
 
 def _may_reach_outside(view: StateView, lease: LeaseRecord) -> bool:
+    """Tell whether revoking a lease may change an external system. That of a token may if it has leases or children."""
     if lease.kind is LeaseKind.TOKEN:
         return holds_leases(view, lease.token) or view.area(AREA_TOKENS).exists(f"child/{lease.token}/")
     mount = view.router.by_uuid.get(lease.mount_uuid)
@@ -82,7 +91,8 @@ def expire_spared(view: StateView, limit: int, skip: int) -> int:
             postpone(owner, lease_id)
         elif owner is not None:
             lease = leases_of(owner).lookup(lease_id)
-            if lease is not None and 0 < lease.expires_ns <= view.now_ns:  # A token with a chosen id may be a new one.
+            # The expiry is checked again: if a client chose the token's id, a new token may have the same id by now.
+            if lease is not None and 0 < lease.expires_ns <= view.now_ns:
                 revoke_lease(owner, lease)
         spared.delete(name)
     if names:
@@ -145,6 +155,7 @@ def _visit_token(view: StateView, visit: _Visit, token: str, cursor: bytes, limi
     tokens = view.area(AREA_TOKENS)
     held = view.area(AREA_HELD)
     record = tokens.get(token, TokenRecord)
+    # The walk leaves out a token that is valid, or that would be valid again after the correction of a jump of the clock.
     if record is None or not Tokens(view).is_beyond_revival(record):
         return
     if visit is _Visit.HELD:

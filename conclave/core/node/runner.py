@@ -1,4 +1,8 @@
-"""What every way of serving a request shares: the edge that turns exceptions into outcomes, the slow log, and audit records.
+"""Runs the steps of requests, with what reads and writes have in common: error handling, the slow log, and audit records.
+
+A request ends with an *outcome*: its `Response`, or a `RequestError`. A *step* is a function that begins or resumes a
+request. It returns nothing. Instead it passes the outcome to the callback `done`, at once or later. `Runner` turns the
+exceptions of a step into outcomes, and reports its duration to the *slow log* (`core/request/slow_log.py`).
 
 Hashing a large request or response for the audit log would block the event loop, so it waits for a thread here.
 """
@@ -28,8 +32,9 @@ STOPPING: Final = "this node is stopping"
 class Runner:
     """Runs the requests of one node on the event loop.
 
-    Several methods have a parameter `stopped`: the outcome if the node stops while the request waits. By default, that is an
-    error for the client.
+    Several methods have a parameter `stopped`: what `done` gets if the node stops while the request waits. By default, that
+    is an error for the client. `execution.py` passes a `Reply` instead, such as `NOT_HAPPENED`; `T` is the type of that
+    value.
     """
 
     def __init__(self, node: LocalNode, broker: AuditBroker, threads: Threads) -> None:
@@ -46,11 +51,13 @@ class Runner:
         stopped: T | None = None,
     ) -> None:
         """Run a step that begins or resumes a request. If it raises, `done` gets the error."""
+        # With tracing, the step must run within the observer, which calls this method again.
         if (observer := self._node.pipeline.observer) is not None and not observer.is_running(request):
             observer.run(partial(self.run, step, stopped=stopped), request, done)
             return
         began = self.slow_log.now()
         try:
+            # A large request is hashed first, unless it is from a *stranger*: a client without a valid token.
             if request.body and self.broker.has_to_hash(request) and not is_stranger(request, self._node.reading()):
                 self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
             else:
@@ -67,7 +74,7 @@ class Runner:
         done: Callable[[Outcome | T], None],
         stopped: T | None = None,
     ) -> None:
-        """Run a step again after the import of a plan's engine, whatever its result."""
+        """Import the engine of a plan's mount, and then run a step again, even if the import has failed."""
         mount = plan.location.mount
         pipeline = self._node.pipeline
         assert mount is not None, "only mounts have engines"
@@ -81,7 +88,7 @@ class Runner:
                 raise
             self.run(step, request, done, stopped)
 
-        if self._node.is_stopping:  # A stop cancels a new task unstarted.
+        if self._node.is_stopping:  # A new task would be cancelled before it starts, and so never call `done`.
             done(if_stopped)
         else:
             self._node.spawn(resume())
@@ -101,7 +108,8 @@ class Runner:
         self, audit: RequestAudit, done: Callable[[Outcome | T], None], outcome: Outcome, stopped: T | None = None
     ) -> None:
         """Pass on an outcome after it is in the audit log."""
-        may_wait = audit.subject is not None and not self._node.is_stopping  # A stop cancels a new task unstarted.
+        # A request without `subject` gets no audit record. During a stop, a new task would be cancelled before it starts.
+        may_wait = audit.subject is not None and not self._node.is_stopping
         if may_wait and isinstance(outcome, Response) and is_large_response(outcome):
             self._node.spawn(self._record_large(audit, outcome, done, stopped))
             return
@@ -140,16 +148,18 @@ class Runner:
         done: Callable[[Outcome | T], None],
         stopped: T | None,
     ) -> None:
-        def forget(outcome: Outcome | T) -> None:
+        """Hash a request in a thread, and then resume it. The broker keeps the hashes until the request ends."""
+
+        def forget_and_finish(outcome: Outcome | T) -> None:
             self.broker.forget(request)
             done(outcome)
 
         try:
             await self._threads.run(partial(self.broker.hash_ahead, request), NODE)
         except asyncio.CancelledError:
-            forget(Unavailable(STOPPING) if stopped is None else stopped)
+            forget_and_finish(Unavailable(STOPPING) if stopped is None else stopped)
             raise
-        resume(forget)
+        resume(forget_and_finish)
 
     async def _record_large[T](
         self, audit: RequestAudit, response: Response, done: Callable[[Outcome | T], None], stopped: T | None

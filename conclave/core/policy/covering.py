@@ -1,4 +1,8 @@
-"""Step 2 of a decision: the rules that cover a path, and the one that decides. Pure.
+"""Finds the rules of an ACL that cover a path, and the one that decides. Pure. This is step 2 in `acl.py`.
+
+A rule *covers* a path if its own path matches. A rule's path is *exact*, or a *pattern* with the wildcards `+` or `*`. A
+request's path comes as a `Target` (`targets.py`). Its *folds* normalise the segments that have several spellings, and its
+`slash` says whether a slash at the end matters.
 
 **The most specific rule decides alone**, even over a wider `deny`. The order is Vault's (`rule_index.py`): the first wildcard
 counts most, so `kv/d*` is more specific than `kv/+/app/x`.
@@ -29,7 +33,7 @@ from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
 from conclave.sdk.engine import Operation
 
 SCANNED_MAX: Final = 16
-"""So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
+"""With at most this many patterns, `deciding` first tries them one by one. That mostly saves building an index."""
 
 
 class Covering(Struct, frozen=True):
@@ -62,7 +66,11 @@ class RuleSet:
         return _for_optional_slash(found, self.matches(target.path + "/", target.folds), target.slash)
 
     def deciding(self, path: str | Target) -> Permissions | None:
-        """Return the permissions of the first `covering` rule. For a plain path, the rest is only a faster way."""
+        """Return the permissions of the first `covering` rule.
+
+        A *plain* path has no other spellings, and no slash at its end, not even an optional one. For such a path, this
+        finds the same rule faster, without calling `covering`.
+        """
         if not isinstance(path, str) and not path.folds and path.slash is Slash.MATTERS and path.path[-1:] != "/":
             path = path.path
         if not isinstance(path, str) or path.endswith("/"):
@@ -70,8 +78,9 @@ class RuleSet:
             return found[0].permissions if found else None
         if path in self.by_path and path not in self.patterns:
             return self.by_path[path]
-        # Each item is a `precedence`, the highest first; `length` is that of the text before the first wildcard. A rule
-        # without `+` matches if that text does. For a rule with `+`, the index must decide.
+        # Each item is a `precedence`, the highest first. `length` is that of the text before the first wildcard, and
+        # `wildcards` is 0 unless the rule has `+` segments. A rule without `+` matches if that text does. For a rule with
+        # `+`, the index must decide.
         for length, _, wildcards, _, rule in self._scanned:
             if path.startswith(rule[:length]):
                 if wildcards:
@@ -92,13 +101,17 @@ class RuleSet:
         for path in (bare, bare + "/") if found else ():
             guess = "/".join(GUESSED(each) if at in target.folds else each for at, each in enumerate(path.split("/")))
             similar = {each for rule in self.matches(guess, target.folds) for each in rule.written}
+            # A rule that matches only a similar name must equal the deciding rule, apart from the policies that it is from.
             for each in similar.difference(self.index.matches(path)):
                 if structs.replace(self.by_path[each], sources=found[0].permissions.sources) != found[0].permissions:
                     return []
         return found
 
     def all_matches(self, target: Target) -> list[Covering]:
-        """Return the rules that match a target, with or without its last slash, as they are. None of them decides."""
+        """Return the rules that match a target with or without its last slash.
+
+        Unlike `covering`, this does not combine the rules for the two forms, so the first rule need not be the deciding one.
+        """
         if not self.by_path:
             return []
         found = self.matches(target.path, target.folds)
@@ -162,7 +175,7 @@ def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Op
         list kv/metadata/pay/x: denied
     """
     rules = {each.path: each for each in (*with_slash, *without)}.values()
-    found = sorted(rules, key=lambda each: is_pattern(each.path))
+    found = sorted(rules, key=lambda each: is_pattern(each.path))  # Exact rules move to the front, in their order.
     for rule in without:
         found = _restricted(found, rule)
         if listing in rule.permissions.capabilities:
@@ -182,13 +195,15 @@ def _for_optional_slash(without: list[Covering], with_slash: list[Covering], sla
         read sys/mounts/pki: denied
     """
     rules = {each.path: each for each in without}
+    # The rules for the paths below, such as `a/*`: they match `a/`, but not `a`.
     below = [each for each in with_slash if not each.path.endswith("/") and each.path not in rules]
+    # A rule for `a/` becomes one for `a`, and merges with the rule that `a` may have already.
     for each in (each for each in with_slash if each.path.endswith("/")):
         same = rules.get(each.path[:-1])
         permissions = each.permissions if same is None else merged(same.permissions, each.permissions)
         rules[each.path[:-1]] = Covering(each.path[:-1], [*(same.written if same else ()), *each.written], permissions)
     found = ranked(rules.values())
-    if slash is Slash.TRIMMED and (not found or found[0].path.endswith("*")):
+    if slash is Slash.TRIMMED and (not found or found[0].path.endswith("*")):  # `TRIMMED`: the client sent `a/`.
         return ranked([*found, *below])
     return _restricted(found, below[0]) if found and below and below[0].path.endswith("*") else found
 
@@ -198,7 +213,7 @@ def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
     first = found[0]
     if guard.permissions.only_grants or precedence(guard.path) <= precedence(first.path):
         return found
-    if not guard.permissions.grants:
+    if not guard.permissions.grants:  # It denies, or has no capabilities, so it decides in place of the first rule.
         return [guard, *(each for each in found if each.path != guard.path)]
     permissions = first.permissions.restricted_by(guard.permissions)
     parts = first.parts or (() if first.permissions.only_grants else (first,))

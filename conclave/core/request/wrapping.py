@@ -6,7 +6,9 @@ atomic step, so if two clients try, one gets the response, and the other an erro
 
 A wrapping lasts as long as its client asks, even beyond `max_lease_ttl`. `strangers.py` decides who gets one.
 
-A wrapping token may hold a request instead (`approvals/`). It has no use limit, so that an early attempt does not spend it.
+A request that needs an approval is stored instead of run (`approvals/`). Its client also gets a wrapping token, which *holds*
+the request, and is called a *holder* here. A holder has no use limit, so that an attempt to unwrap it before the
+approval does not spend it.
 
 Source: Vault's pages "Response wrapping" and "sys/wrapping"; messages and JSON recorded from a real server.
 """
@@ -55,7 +57,7 @@ class _Wrapped(Struct):
     auth: Auth | None = None
     mount_type: str = ""
     is_absent: bool | UnsetType = UNSET  # its status is 404
-    batch_failure_code: int | UnsetType = UNSET  # its status, if unusual
+    batch_failure_code: int | UnsetType = UNSET  # any other `Response.status` but the default
 
 
 class _Info(Struct):
@@ -113,7 +115,8 @@ def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
         batch_failure_code=(response.status if response.status != HTTPStatus.NOT_FOUND else 0) or UNSET,
     )
     text = msgspec.json.encode(wrapped).decode()
-    # The receiver of the token compares this path with the one that it expects.
+    # The receiver of the token compares this path with the one that it expects. So the client's own spelling, `typed_path`,
+    # is kept in place of the normalised one.
     path = _creation_path(structs.replace(request, path=request.typed_path) if request.typed_path else request)
     info, _ = _put_away(view, text, request.wrap_ttl_seconds, path)
     return structs.replace(info, wrapped_accessor=_accessor_in(response))
@@ -148,6 +151,7 @@ def _accessor_in(response: Response) -> str:
 def _put_away(
     view: StateView, text: str, ttl_seconds: int, creation_path: str, *, is_holder: bool = False, parent: str = ""
 ) -> tuple[WrapInfo, TokenRecord]:
+    """Create a wrapping token, and store the JSON text of a response in its cubbyhole."""
     if view.namespace.is_deleting:  # the deletion would wait for the new token
         raise InvalidRequest("a namespace that is being deleted cannot wrap responses")
     token, record = Tokens(view).create(
@@ -242,10 +246,13 @@ def lookup(ctx: RequestContext, text: str = "") -> dict[str, Any]:
 
 
 def find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
-    """Return the namespace and the record of a wrapping token; its holder can open it from any namespace."""
+    """Return the namespace and the record of a wrapping token, which a client can open from any namespace.
+
+    `text` is the wrapping token; empty for the client's own token.
+    """
     used = ctx.token_record
     if used is not None and text in ("", ctx.request.token):
-        record: TokenRecord | None = used  # its only use is in progress
+        record: TokenRecord | None = used  # This request is the token's only use, so the token may count as spent.
     else:
         wanted = text or ctx.request.token
         record = find_token(ctx.view, wanted)
@@ -253,6 +260,8 @@ def find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
         raise InvalidRequest(NOT_VALID)
     owner = ctx.view.above(record.namespace_id)
     check_open(owner)
+    # The entry of a forwarded request normally includes its response. But the log is not encrypted with the key of a
+    # namespace's own seal, so a response from under such a seal must stay out of it.
     if owner.namespace.seal_ids and ctx.request.path in UNWRAPPING_PATHS:
         ctx.keep_response_out_of_log()
     return owner, record
@@ -268,7 +277,7 @@ def _take(view: StateView, record: TokenRecord) -> str:
     storage.delete(f"{place}/response")
     storage.delete(f"{place}/wrapinfo")
     revoke_token(view, record)
-    if record.num_uses == USES_SPENT:  # This request has marked it for deletion.
+    if record.num_uses == USES_SPENT:  # This request has spent the token's only use, which marked it for deletion.
         clear_token(view, record.name)
     return msgspec.json.decode(stored, type=_Envelope).response
 

@@ -1,4 +1,11 @@
-"""The local record about the last replacement of the cluster's authority. `system/keys/authority.py` does the work."""
+"""The record about the last replacement of the cluster's authority. `system/keys/authority.py` does the work.
+
+The *authority* is the CA that signs the certificates of the members. It is replaced on request, and after each full rotation
+of the keys (`operator rotate -all`), which starts a *full epoch* in the keyring. The record remembers the full epoch that the
+last replacement was for, so another one is due when the keyring has a different one.
+
+The record is *local*: replication does not copy it to secondaries (`core/state/local_records.py`).
+"""
 
 from typing import Final
 
@@ -14,7 +21,8 @@ class Replacement(Struct, array_like=True, frozen=True):
     """The last replacement. New fields go last, with defaults.
 
     Attributes:
-        epoch: key term and time of the last full epoch before it. A secondary gets another cluster's key terms.
+        epoch: the key term and the start time of the last full epoch before it; None if there was none. The key term alone
+            would not identify the epoch, because a secondary gets another cluster's key terms.
         install_time_ns: when it began; 0: never.
         is_requested: whether another one is due, even without a full epoch.
         left_behind: the Raft ids of the members that were sealed or unreachable at its end.

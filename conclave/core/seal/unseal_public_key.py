@@ -1,8 +1,12 @@
-"""The public key of the current unseal key, part of the state: it wraps a new root key without key shares.
+"""Keeps the public key of the current unseal key in the state, so that a new root key can be wrapped without key shares.
 
-`storage/barrier/seal.py` derives it. It is stored with a hash of the join key, which is derived from
-the same unseal key, so that the public key of earlier key shares is never used. It is written whenever the unseal key is
-available: at the initialisation, with new key shares, and when a node is unsealed and the state has none.
+The unseal key is what the key shares combine to, and it opens the root key. `storage/barrier/seal.py` derives a public key
+from it. That public key is written whenever the unseal key is available: at the initialisation, with new key shares, and when
+a node is unsealed and the state has none. A node also remembers the public key from its own unsealing (`Keys.public_key`).
+
+After a change of the key shares, an earlier public key must never be used. The *join key* (`join_proofs.py`) tells which one
+is current: it is derived from the unseal key, too, and the state has the current one. So each public key is kept with a hash
+of its join key, and counts only if that hash matches.
 
 Despite its name, it is a secret: its holder can wrap a root key of their own, which the key shares then open.
 """
@@ -36,7 +40,7 @@ def current_public_key(view: StateView, keys: Keys) -> bytes | None:
 
 
 def store_public_key(view: StateView, keys: Keys) -> int:
-    """Store this node's public key if it is current, and the state lacks it; return whether it did (0 or 1)."""
+    """Store this node's public key if it is current, and the state lacks it; return 1 if it was stored, and else 0."""
     known = keys.public_key
     if known is None or known == _stored(view, keys) or not _is_current(view, keys, known):
         return 0

@@ -1,7 +1,8 @@
 """One log entry for several small writes. Pure.
 
-An entry costs every node some work, whatever its size. So the writes that arrive while a batch is open share one. It has
-their net effect, and one row with their events. They are committed or lost together.
+An entry costs every node some work, whatever its size. So a proposed entry stays *open*, and takes further writes, until the
+replica needs its data and closes it. The entry then has the net effect of these writes, and one *row* with their events: a
+record of the event log. The writes are committed or lost together. `state_machine.py` adds them, and encodes the entry.
 See docs/internals/adr/0032-shared-entries.md.
 """
 
@@ -34,7 +35,8 @@ class SharedEntry(OpenEntry):
 
     Attributes:
         events: of all writes, in order.
-        encrypt_row: for the row of these events.
+        encrypt_row: encrypts the row of these events; None while there are no events. The state machine sets it with the
+            first write that has events, because reserving an encryption can fail, and `close` must not.
     """
 
     __slots__ = ("_changes", "_data", "_encode", "_size_bytes", "encrypt_row", "events")
@@ -46,14 +48,14 @@ class SharedEntry(OpenEntry):
         self._changes: dict[bytes, bytes | None] = {}  # None: deleted
         self._size_bytes = 0
         self._encode = encode
-        self._data = b""
+        self._data = b""  # the result of `encode`; empty while the entry is open
 
     @property
     def is_full(self) -> bool:
         return self._size_bytes >= ENTRY_BYTES_FULL
 
     def add(self, write_set: WriteSet, events: Sequence[bytes], size_bytes: int) -> None:
-        """Add a write of this `size_of`."""
+        """Add a write. `size_bytes` is its result of `size_of`."""
         assert not self._data, "a closed entry cannot change"
         self._changes.update(write_set.puts)
         if write_set.deletes:

@@ -1,7 +1,8 @@
 """The threads for computations that are too long for the event loop, shared fairly (`core/threads/fair_queue.py`).
 
-Requests without a token have their own threads and a limited queue, because anybody can send them, and each login costs a
-password hash. The queue of the others is limited by the number of connections.
+There are two queues, each with its own share of the threads. Requests without a token have the *anonymous* queue. Its length
+is limited, because anybody can send them, and each login costs a password hash. The queue of all other work needs no such
+limit, because the number of connections limits it.
 """
 
 import asyncio
@@ -16,15 +17,17 @@ from conclave.core.threads.fair_queue import JobQueue
 from conclave.sdk.errors import InvalidCredentials, TooManyRequests
 
 type _Job = tuple[Callable[[], Any], Future[Any]]
+type _Started = tuple[str, Hashable, _Job]
+"""A job that may run, after the ids of its namespace and its client."""
 
 type NewExecutor = Callable[[int, str], Executor]
 """Creates at most a number of threads, with a name. Tests on virtual time run the work on the event loop instead."""
 
 THREADS_EACH_MIN: Final = 4
-"""A namespace can occupy a thread for each core with each kind of request. With a token, it gets at least this many, so that
-short computations do not wait for an RSA key."""
+"""In each queue, one namespace can occupy as many threads as there are cores. For requests with a token, it can occupy at
+least this many, so that short computations do not wait for the generation of an RSA key."""
 SPARE_THREADS: Final = 2
-"""Further threads of each kind, which remain for the other namespaces."""
+"""Further threads of each queue, which remain for the other namespaces."""
 WAITING_EACH_MAX: Final = 256
 """Waiting requests without a token in one namespace: about five seconds of password hashes on four cores."""
 BUSY: Final = "too many requests without a token are waiting; try again"
@@ -58,12 +61,17 @@ class Threads:
 
     def __init__(self, new_executor: NewExecutor = new_threads, seconds: Callable[[], float] = time.monotonic) -> None:
         cores = usable_cores()
-        usual = max(THREADS_EACH_MIN, cores)
-        self._executor = new_executor(usual + cores + 2 * SPARE_THREADS, "arithmetic")
+        usual_each_max = max(THREADS_EACH_MIN, cores)
+        usual_max = usual_each_max + SPARE_THREADS
+        anonymous_max = cores + SPARE_THREADS
+        self._executor = new_executor(usual_max + anonymous_max, "arithmetic")
         self._seconds = seconds
-        self._usual = JobQueue[_Job](usual + SPARE_THREADS, usual)
-        self._anonymous = JobQueue[_Job](cores + SPARE_THREADS, cores, WAITING_EACH_MAX)
-        self._lock = threading.Lock()  # A thread takes its next job itself, without waiting for the event loop.
+        self._usual = JobQueue[_Job](running_max=usual_max, running_each_max=usual_each_max)
+        self._anonymous = JobQueue[_Job](
+            running_max=anonymous_max, running_each_max=cores, waiting_each_max=WAITING_EACH_MAX
+        )
+        # The queues need a lock, because a thread takes its next job itself, without waiting for the event loop.
+        self._lock = threading.Lock()
 
     async def run[T](self, work: Callable[[], T], requester: Requester) -> T:
         """Run a computation from the fair queue. If it raises `InvalidCredentials`, it counts as a failed login.
@@ -88,16 +96,19 @@ class Threads:
                 future.cancel()
         self._executor.shutdown(wait=False, cancel_futures=True)
 
-    def _work(self, queue: JobQueue[_Job], started: tuple[str, Hashable, _Job] | None) -> None:
+    def _work(self, queue: JobQueue[_Job], started: _Started | None) -> None:
+        """Run a job in this thread, and then further jobs of its queue, until none may start."""
         while started is not None:
-            is_failed_login = _perform(*started[2])
+            namespace_id, client_id, job = started
+            is_failed_login = _perform(*job)
+            del job  # A failed job's traceback refers to this frame, too; see `_perform`.
             with self._lock:
-                queue.finish(started[0], started[1], is_failed_login=is_failed_login)
+                queue.finish(namespace_id, client_id, is_failed_login=is_failed_login)
                 started = _start(queue, self._seconds())
 
 
-def _start(queue: JobQueue[_Job], now_seconds: float) -> tuple[str, Hashable, _Job] | None:
-    """Return the next job that may run, and reject the dropped ones."""
+def _start(queue: JobQueue[_Job], now_seconds: float) -> _Started | None:
+    """Return the next job that may run, and reject the jobs that the queue has dropped."""
     started = queue.start(now_seconds)
     while queue.dropped:
         _, future = queue.dropped.pop()

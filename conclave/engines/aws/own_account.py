@@ -1,7 +1,10 @@
 """Keeps roles from handing out the mount's own IAM user or IAM role.
 
-A read of `static-creds/` does not call AWS, and an access key does not show its user. So the id of the mount's user is stored
-when a rotation meets it, and by a task after each write or import of a configuration that has static roles.
+`sdk/root_credentials/own_account.py` explains this rule. A read of `static-creds/` must check it without calling AWS, but the
+mount's access key does not show which user it belongs to. So the id of the mount's user is stored, on two occasions:
+
+* The rotation of a static role finds the mount's access key among the keys of the role's user.
+* The configuration of a mount with static roles is written or imported. A task then asks AWS for the user.
 """
 
 from collections.abc import Callable
@@ -23,7 +26,7 @@ def is_own_user(ctx: Context, user_id: str) -> bool:
 
 
 def store_own_user(step: MountContext, user_id: str) -> None:
-    """Store the id of the mount's user; an empty one if it is unknown."""
+    """Store the id of the mount's user. An empty id means that the user is unknown, and deletes the record."""
     if user_id:
         step.storage.put(OWN_USER, user_id.encode())
     else:
@@ -31,7 +34,10 @@ def store_own_user(step: MountContext, user_id: str) -> None:
 
 
 def plan_search(step: MountContext, access_key: str) -> None:
-    """After a change of the configuration, look for the mount's user if a static role may have it; else forget it."""
+    """After a change of the configuration, schedule `find_own_user`.
+
+    Without an access key or without static roles, forget the stored user instead.
+    """
     if access_key and step.storage.exists("static-role/"):
         step.schedule(OWN_USER_TASK, step.now_ns, target=TARGET)
     else:
@@ -42,8 +48,10 @@ async def find_own_user(ctx: MountContext, client_of: Callable[[MountContext], A
     """Run the task that stores the id of the mount's user."""
     client = client_of(ctx)
     try:
-        user_id = (await client.iam("GetUser")).text("User/UserId")
-    except AwsError:  # The mount may read the user of each static role, so it is none of them.
+        user_id = (await client.iam("GetUser")).text("User/UserId")  # Without a name, this returns the caller.
+    except AwsError:
+        # The mount has the right to read the user of each static role. If it cannot read its own user, no static role has
+        # that user.
         user_id = ""
     await ctx.atomically(lambda step: store_own_user(step, user_id))
     if client_of(ctx) is not client:  # The configuration has changed during the call.
@@ -52,9 +60,12 @@ async def find_own_user(ctx: MountContext, client_of: Callable[[MountContext], A
 
 async def check_not_own_role(client: AwsClient, role_arn: str) -> None:
     """Raise `InvalidRequest` if the mount acts in this IAM role, as it does with an instance role."""
+    # A mount that acts in a role has the ARN of a session: "arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION". The role's own
+    # ARN is "arn:aws:iam::ACCOUNT:role/PATH/ROLE". The session's ARN lacks the path, but a name is unique in an account.
     _, partition, _, _, account, resource = (await client.own_arn()).split(":", 5)
     kind, _, session = resource.partition("/")
     is_in_account = role_arn.startswith(f"arn:{partition}:iam::{account}:role/")
-    # A session's ARN lacks the path of its role, and a name is unique in an account.
-    if kind == "assumed-role" and is_in_account and is_among(role_arn.rpartition("/")[2], session.partition("/")[0]):
+    own_role_name, _, _ = session.partition("/")
+    _, _, role_name = role_arn.rpartition("/")
+    if kind == "assumed-role" and is_in_account and is_among(role_name, own_role_name):
         raise own_account_error("role_arns")

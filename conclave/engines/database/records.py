@@ -18,12 +18,14 @@ class Connection(Struct, frozen=True, array_like=True):
         details: the fields of the plugin that were written, without passwords.
         username: of the engine's own account.
         password: of that account.
-        next_password: stored before it is sent to the database; either may be the valid one until it is empty again.
-        opened: grows when the connections are to be opened again.
-        is_verified: whether a write logs in first.
-        skips_import_rotation: the default of its static roles.
+        next_password: the new password during a rotation, stored before it is sent to the database; otherwise empty. While
+            it is set, either it or `password` may be the valid one.
+        opened: a counter. Raising it makes the engine open its connections again.
+        is_verified: whether a write of this record logs in first; Vault's `verify_connection`.
+        skips_import_rotation: the default for the field of this name in its static roles.
         is_rotation_disabled: Vault's `disable_automated_rotation`.
-        defaults_to_tls: see `Settings`. An imported connection lacks it, and so does one from an earlier release.
+        defaults_to_tls: see `Settings` in `sdk/databases`. An imported connection lacks it, and so does one from an
+            earlier release.
         defaults_to_scram: likewise.
     """
 
@@ -53,7 +55,9 @@ class Role(Struct, frozen=True, array_like=True):
     """The settings of dynamic accounts.
 
     Attributes:
-        needs_statements: whether it never gets `Plugin.unsafe_creation`, whatever its connection becomes.
+        needs_statements: whether it never gets `Plugin.unsafe_creation`, whatever its connection becomes. Those are Vault's
+            statements for a role without its own, and they give too many rights. It is False only for an older or imported
+            role that may rely on them.
     """
 
     db_name: str
@@ -91,7 +95,11 @@ class Account(Struct, frozen=True, array_like=True):
 
 
 class Holders(Struct, frozen=True, array_like=True):
-    """The leases that have got an account whose name is not unique, by the last parts of their ids."""
+    """The leases that share an account whose name is not unique. While there are any, no other lease deletes the account.
+
+    Attributes:
+        leases: the last part of each id. `accounts.py` has the rules.
+    """
 
     leases: list[str]
 
@@ -110,10 +118,11 @@ class StaticRole(Struct, frozen=True, array_like=True):
         schedule: when to change it, in cron's notation.
         window_seconds: how long after a scheduled time it may still happen; 0: any time.
         password: the one that is shown.
-        next_password: stored before it is sent to the database; either may be the valid one until it is empty again.
+        next_password: as in `Connection`.
         attempts: not 0 if a rotation has failed, and is due whatever the schedule says.
         rotated_ns: when the password was last changed; 0: the role is not complete yet, and nobody sees it.
         skips_import_rotation: whether the account kept its password at first; `password` is empty until the first change.
+        doubt: whether the database has denied the stored password as wrong.
     """
 
     db_name: str
@@ -148,9 +157,9 @@ _WITHOUT_SPACE: Final = re.compile(r"\S+")
 
 
 def check_path(ctx: Context, records: Collection[Any], name: str, *, may_create: bool = False) -> None:
-    """Raise `NotFound` for an unusual name that no record has. A new record can have any name without white space.
+    """Raise `NotFound` for a name that Vault has no route for, because clients such as Ansible rely on its status 404.
 
-    Vault has no route for some names, and clients such as Ansible rely on its status 404.
+    The name of an existing record always passes. With `may_create`, so does any name without white space.
     """
     usual = _WITHOUT_SPACE if may_create else _ROUTED_BY_VAULT
     if not (usual.fullmatch(name) or ctx.storage.exists(records.path(name))):

@@ -1,6 +1,8 @@
 """external-keys/NAME: public keys of tokens that were signed elsewhere, such as a cluster's `sa.pub`.
 
-They are published for the API server, but not in its OIDC discovery. All of them are one record.
+The mount *publishes* them: its route `keys` lists them beside its own keys, so that Kubernetes' API server accepts those
+tokens. They are not for the API server's OIDC discovery. One name can have several keys, and one record has the keys of all
+names.
 """
 
 from typing import Annotated, Any, Final
@@ -122,7 +124,7 @@ class ExternalKeyOperations(Engine):
 
 
 def published_external_keys(storage: Storage, now_ns: int) -> list[dict[str, Any]]:
-    """Return the entries of `keys` for the external keys that have not expired."""
+    """Return the external keys that have not expired, as the route `keys` lists them."""
     return [
         key.describe("external", entry.created_ns, expires_ns=entry.expires_ns)
         for entry in _entries(storage).values()
@@ -147,6 +149,7 @@ def _read_keys(text: str) -> list[Public]:
         )
     content = text.encode(errors="replace")
     try:
+        # If the text has no PEM object, `pem.public_key` raises the error that says what is wrong with it.
         blocks = [block for _, block in pem.objects(content, _FIELD)] or [pem.public_key(content, _FIELD)]
     except TextError as error:
         raise InvalidRequest(str(error)) from None

@@ -1,8 +1,13 @@
-"""`printf`: Go's verbs, flags, widths and precisions, and the output for values of the wrong type.
+"""`printf` and `print` of Go's templates. Source: Go's package `fmt`.
+
+A *verb* is the letter after a `%`, and flags, a width and a precision may precede it. The verbs, by the type of their value:
 
     %v %+v %#v %T   %d %b %o %O %x %X %c %q %U   %e %E %f %F %g %G   %s %q %x %X   %t   %%
 
 Not supported: `%p`.
+
+As in Go, a mistake raises nothing, but shows in the output: `%d` of the string "a" gives `%!d(string=a)`. `reserve`, `spend`
+and `joined` check the work against the template's budget (`budget.py`).
 """
 
 import re
@@ -26,8 +31,11 @@ _VERB: Final = re.compile(
 """The full form is `%-[1]*.[2]*[3]f`: flags, width, precision, letter. `_Cursor` explains `*` and `[n]`."""
 _NO_PRECISION: Final = -1
 _CHARACTERS_PER_STEP: Final = 8
+"""Quoting this many characters costs one step of the budget."""
 _BASES: Final = {"b": "b", "o": "o", "O": "o", "d": "d", "x": "x", "X": "X"}
+"""Python's format for each of Go's verbs for the digits of an integer."""
 _PREFIXES: Final = {"b": "0b", "o": "0", "x": "0x", "X": "0X"}
+"""What the flag `#` puts before those digits."""
 
 
 class _Form(NamedTuple):
@@ -197,17 +205,18 @@ def _signed(text: str, form: _Form) -> str:
 def _integer(value: int, form: _Form) -> str:
     if form.verb in _BASES:
         digits = format(abs(value), _BASES[form.verb]).rjust(max(form.precision, 0), "0")
-        if form.precision == 0 and value == 0:
+        if form.precision == 0 and value == 0:  # Go prints no digit then.
             return " " * form.width
         prefix = ""
         if form.verb == "O":
             prefix = "0o"
         elif "#" in form.flags:
             prefix = _PREFIXES.get(form.verb, "")
+        # With a precision, Go ignores the flag `0`, and pads with spaces.
         flags = form.flags if form.precision < 0 else form.flags.replace("0", "")
         return _signed(("-" if value < 0 else "") + prefix + digits, _Form(form.verb, flags, form.width))
     if form.verb in "cqU":
-        is_character = 0 <= value <= 0x10FFFF and not 0xD800 <= value < 0xE000
+        is_character = 0 <= value <= 0x10FFFF and not 0xD800 <= value < 0xE000  # no surrogate
         character = chr(value) if is_character else "\ufffd"
         if form.verb == "U":
             return _padded(f"U+{value:04X}" + (f" '{character}'" if "#" in form.flags else ""), form)
@@ -221,6 +230,7 @@ def _float(value: float, form: _Form) -> str:
     if value != value or value in {float("inf"), float("-inf")}:  # noqa: PLR0124  # NaN alone is not itself
         return _signed(float_text(value), _Form("g", form.flags.replace("0", ""), form.width))
     if form.verb in "xX":
+        # Python writes 1.5 as "0x1.8000000000000p+0", and Go as "0x1.8p+00".
         mantissa, _, exponent = value.hex().partition("p")
         text = f"{mantissa.rstrip('0').rstrip('.')}p{int(exponent):+03d}"
         return _signed(text.upper() if form.verb == "X" else text, form)

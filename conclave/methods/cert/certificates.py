@@ -17,9 +17,10 @@ _TEXT_TAGS: Final = {0x0C: "utf-8", 0x12: "ascii", 0x13: "ascii", 0x14: "latin-1
 """The encodings of ASN.1's string types, by tag."""
 
 
+# A cache of parsed PEM texts: `_BUNDLES[text]` calls `function` on a miss.
 _BUNDLES: Final[Memo[str, tuple[Certificate, ...]]] = Memo(
-    lambda text: tuple(map(with_key, read_certificates(text.encode(), "certificate"))),
-    lambda text, certificates: len(text) + sum(map(parsed_bytes, certificates)),
+    function=lambda text: tuple(map(with_key, read_certificates(text.encode(), "certificate"))),
+    size_of=lambda text, certificates: len(text) + sum(map(parsed_bytes, certificates)),
 )
 
 
@@ -53,6 +54,8 @@ def text_in(der: bytes) -> str:
     """Return the text of an ASN.1 string; empty for other values."""
     if len(der) < 2 or der[0] not in _TEXT_TAGS:
         return ""
+    # The value is a tag byte, a length, and the text. If the high bit of the length's first byte is set, its other bits say
+    # how many more bytes the length has.
     length_bytes = der[1] & 0x7F if der[1] & 0x80 else 0
     return der[2 + length_bytes :].decode(_TEXT_TAGS[der[0]], "replace")
 

@@ -1,4 +1,8 @@
-"""The configuration of the gcp method beside its credentials: the names of aliases, and the metadata of logins. Pure."""
+"""The configuration of the gcp method beside its credentials: the names of aliases, and the metadata of logins. Pure.
+
+Each setting exists once for each type of role. With the type `iam`, a service account logs in; with `gce`, an instance of
+Compute Engine. The *alias* of a login is the name by which it finds its entity.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -13,6 +17,7 @@ from conclave.sdk import HIDDEN, InvalidRequest, common, ignored, keeps_omitted,
 from conclave.sdk.auth.checks import overwritten
 
 SERVICES: Final = ("api", "iam", "crm", "compute", "oauth2")
+"""The keys of `custom_endpoint`."""
 IAM_METADATA: Final = ("project_id", "role", "service_account_id", "service_account_email")
 GCE_METADATA: Final = (
     "instance_creation_timestamp",
@@ -30,8 +35,8 @@ GCE_METADATA: Final = (
 class Config(Struct, frozen=True, array_like=True):
     """The stored configuration. New fields go last, with defaults."""
 
-    iam_alias: str = ""
-    gce_alias: str = ""
+    iam_alias: str = ""  # "unique_id" or "role_id"; empty means "role_id"
+    gce_alias: str = ""  # "instance_id" or "role_id"; likewise
     iam_metadata: tuple[str, ...] = IAM_METADATA
     gce_metadata: tuple[str, ...] = GCE_METADATA
     disable_automated_rotation: bool = False
@@ -59,7 +64,8 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(AccessFields):
     """The fields of `config`. Fields that are left out keep their values."""
 
-    custom_endpoint: Annotated[  # The secrets engine, which shares this field, has other names.
+    # `AccessFields` has this field, too. It is described again, because the secrets engine's services have other names.
+    custom_endpoint: Annotated[
         dict[str, str] | None,
         Meta(
             description="Other addresses for Google's services, by the keys `api` (public keys), `iam`, `crm` "

@@ -1,7 +1,13 @@
 """The response mode `form_post`: the browser posts the provider's result, and the client fetches its token afterwards.
 
+An OIDC login in this mode ends with two requests:
+
+1. The browser posts the *result* (`Returned`): a code, or in the implicit flow an ID token. It gets `accepted_page`.
+2. The client that began the login (`BegunLogin`) asks for its token. It sends `POSTED_CODE` in place of a code.
+
 The result is stored in between, so that any leader can finish the login. Anybody can post, so a result is stored only
-if the provider has accepted its code, or has signed its ID token for this login.
+if the provider has accepted its code, or has signed its ID token for this login. For a failed post, `Problems` keeps the
+reason in memory, so that the second request can report it.
 
 Source: "OAuth 2.0 Form Post Response Mode"; the message of the page is the one that Vault's clients wait for.
 """
@@ -29,7 +35,7 @@ POSTED_CODE: Final = "no_code"
 POSTED_SUFFIX: Final = "-posted"
 CODE_CHARACTERS_MAX: Final = 4096
 PROBLEMS_MAX: Final = 1000
-"""A client asks for the reason right after its post, so few are enough."""
+"""The reasons that `Problems` keeps. A client asks for its reason right after the post, so few are enough."""
 PROBLEM_CHARACTERS_MAX: Final = 500
 _PAGE: Final = b"""\
 <!doctype html><html lang="en"><meta charset="utf-8"><title>Conclave</title>
@@ -45,12 +51,15 @@ class Posted(Struct, frozen=True, array_like=True):
 
     def has(self, code: str, id_token: str = "") -> bool:
         """Whether it is the result with this code; in the implicit flow, with this ID token."""
-        own, given = (self.returned.code, code) if self.returned.code else (self.returned.id_token, id_token)
+        if self.returned.code:
+            own, given = self.returned.code, code
+        else:
+            own, given = self.returned.id_token, id_token
         return bool(own) and equal(own.encode(), given.encode())
 
 
 def posted_path(begun: BegunLogin) -> str:
-    """Return the storage path of a login's result, in the directory that is swept."""
+    """Return the storage path of a login's result. It is beside the records of ended logins, so it is swept with them."""
     return f"ended/{begun.id}{POSTED_SUFFIX}"
 
 
@@ -88,11 +97,16 @@ async def _exchanged(ctx: MountContext, config: Config, begun: BegunLogin, code:
 
 
 class _Capacity(Struct, frozen=True):
+    """The settings of `Problems`, as the struct that `MountContext.resource` needs."""
+
     count: int
 
 
 class Problems:
-    """Why the latest posts to a mount have failed, in the leader's memory. A displaced login only loses its reason."""
+    """Why the latest posts to a mount have failed, in the leader's memory.
+
+    When it is full, the oldest reason is dropped. The client of that login then only gets an error without this reason.
+    """
 
     def __init__(self, capacity: _Capacity) -> None:
         self._count_max = capacity.count
@@ -116,7 +130,10 @@ class Problems:
 
 
 def accepted_page(mount_path: str, state: str) -> Response:
-    """Return the page that tells the window that began the login, if it has the same origin, to finish it."""
+    """Return the page for a post, even a failed one.
+
+    Its script tells the window that began the login to finish it, if that window has the same origin.
+    """
     path = table_path_of(mount_path).removesuffix("/")
     message = {"source": "oidc-callback", "path": path, "code": POSTED_CODE, "state": state}
     script = b"window.opener?.postMessage(%b, window.origin);" % escape_html(msgspec.json.encode(message))

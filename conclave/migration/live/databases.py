@@ -1,4 +1,4 @@
-"""Connections and roles of the database engine.
+"""Copies the database engine's connections and roles from a running Vault or OpenBao (the source) to Conclave (the target).
 
 Conclave gives a new connection or role safer defaults than Vault does, such as verified TLS. The target cannot tell a copy
 from a new object, and a database without TLS would stop working. So a copy spells out the source's defaults, for example
@@ -25,7 +25,7 @@ from conclave.sdk.databases import Plugin, Settings
 from conclave.sdk.databases.statements import has_statements
 
 _TLS_IN_VAULT: Final = {"postgresql": "sslmode=prefer", "mysql": "tls=false", "mongodb": "tls=false"}
-"""By the first word of a plugin's name."""
+"""The parameter of an address that spells out Vault's default for TLS, by the first word of a plugin's name."""
 _ENCODED_KEYWORDS: Final = re.compile(r"\w++(?:%20)*+=\S*+")
 """Vault and OpenBao show an address like "host=db user=app" with percent-encoding."""
 
@@ -38,7 +38,8 @@ def read_connection(remote: Remote, path: str) -> Fields | None:
     details: Fields = connection.pop("connection_details", None) or {}
     if _ENCODED_KEYWORDS.fullmatch(address := str(details.get("connection_url"))):
         details["connection_url"] = shown_address(unquote(address))
-    return details | connection | {"verify_connection": None}  # It concerns only a write.
+    # `verify_connection` only says whether a write logs in first, so it is no setting to copy.
+    return details | connection | {"verify_connection": None}
 
 
 def prepare_connection(connection: Fields, outcome: Outcome) -> None:
@@ -46,14 +47,16 @@ def prepare_connection(connection: Fields, outcome: Outcome) -> None:
     plugin = _plugin_of(connection)
     name = str(connection.get("plugin_name"))
     if AUTHENTICATION in (plugin.connection_fields or ()) and not connection.get(AUTHENTICATION):
-        connection[AUTHENTICATION] = "password"
-    settings = Settings(name, dict(connection), connection.get("username") or "", ("password",))
+        connection[AUTHENTICATION] = "password"  # Conclave's default is to send SCRAM verifiers instead.
+    # These settings are only inspected, and never log in. So any password will do.
+    settings = Settings(name, dict(connection), username=connection.get("username") or "", passwords=("password",))
     if not _is_exposed(plugin, settings):
         return
     parameter = _TLS_IN_VAULT.get(name.partition("-")[0])
     if "tls" in plugin.tls_fields:
         connection.setdefault("tls", False)
     elif parameter and not _is_exposed(plugin, structs.replace(settings, defaults_to_tls=True)):
+        # Conclave's default would turn TLS on, so the address does not choose a mode itself yet.
         connection["connection_url"] = with_parameter(connection["connection_url"], parameter)
     outcome.note(
         "It is copied without verified TLS.", "`conclave report -kind=unsafe` has the command that requires it."

@@ -1,4 +1,7 @@
-"""Copies the mounts of a namespace with their tuning.
+"""Copies the mounts of a namespace from a running Vault or OpenBao (the source) to Conclave (the target).
+
+A mount's *entry* is what `sys/mounts` or `sys/auth` shows of it, and its *tuning* is the settings that `…/tune` can change.
+`objects.py` has the `Copier`, which is the state of one run, and `Copied`, which collects the outcome for one object.
 
 A copy can be interrupted and run again. If the target's mount then has other settings than the source's, these are either
 the defaults of a new mount, which must be replaced, or an operator's changes, which must stay. To tell them apart, a mount is
@@ -78,10 +81,12 @@ def _entry(remote: Remote, path: str) -> Fields | None:
         raise
 
 
+# A `Kind` says how an object is copied. If the target rejects a setting, a *divisible* tuning is copied without that setting.
+# The tuning of an auth method is not divisible, because the setting may restrict logins.
 _AUTH_TUNING: Final = Kind(
-    "",
-    "settings",
-    Tune,
+    path="",
+    name="settings",
+    body=Tune,
     is_collection=False,
     read=_read_tuning,
     described=frozenset({"force_no_cache"}),
@@ -92,7 +97,10 @@ _FLAGS: Final = ("local", "seal_wrap", "external_entropy_access")
 
 
 def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
-    """Create the mounts of a namespace, and note their new accessors."""
+    """Create the mounts of a namespace, and return those that both servers have now.
+
+    The target's accessor of each mount is noted in `copier.new_ids`.
+    """
     mounts = []
     for table, prefix, registry in (("sys/auth", AUTH_PREFIX, METHODS), ("sys/mounts", "", ENGINES)):
         is_auth = prefix == AUTH_PREFIX
@@ -100,6 +108,7 @@ def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
         for name, entry in sorted(entries.items()):
             path = prefix + name
             key = engine_key_of(entry["type"], entry.get("options"))
+            # Each server creates these mounts itself. The token mount is one of them, but its tuning is copied.
             if (path in FIXED_PATHS and path != TOKEN_PATH) or key in _BUILT_IN_TYPES:
                 continue
             outcome = Copied(namespace + path)
@@ -110,7 +119,7 @@ def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
             else:
                 remedy = "Keep the source for it. Revoke its leases there before you stop the source."
                 outcome.skip(f"Conclave does not have the type {entry['type']}.", remedy)
-            outcome.explain("Nothing in this mount is copied.")
+            outcome.explain("Nothing in this mount is copied.")  # It has no effect without a `skip` or `fail`.
             copier.record(outcome, "mounts")
             if not outcome.result:  # It is left out.
                 continue
@@ -172,6 +181,7 @@ def _create(target: Remote, kind: Kind, table_path: str, entry: Fields, outcome:
             if _entry(target, table_path) is None:  # Otherwise the request was repeated after a lost response.
                 raise
 
+    # If the target rejects settings, `write_fitted` calls `enable` again with lower values, or without these settings.
     wanted = write_fitted(kind, settings_of(kind, _tuning(entry)), enable, outcome)
     outcome.stored = _entry(target, table_path)
     if different := differences(kind, wanted, _tuning(outcome.stored or {})):
@@ -179,7 +189,7 @@ def _create(target: Remote, kind: Kind, table_path: str, entry: Fields, outcome:
 
 
 def finish(copier: Copier, mount: CopiedMount) -> None:
-    """Remove the mark."""
+    """Remove `MARK` from the description of a mount whose content is copied."""
     if mount.description is not None and not copier.is_dry_run:
         try:
             copier.target.write(mount.tuning_path, {"description": mount.description})

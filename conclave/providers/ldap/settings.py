@@ -1,4 +1,8 @@
-"""The fields of `config` that say how a directory is reached, and the passwords of `binddn`."""
+"""The fields of `config` that the LDAP secrets engine and the LDAP auth method share: how a directory is reached.
+
+`binddn` is the mount's own account in the directory, and `bindpass` is its password. Around a rotation, the account may have
+another password, so the configuration also keeps the next one and the last one (`bind_passwords`).
+"""
 
 import math
 from collections.abc import Iterator
@@ -17,9 +21,11 @@ from conclave.sdk.engine.risks import Risk
 from conclave.sdk.formats import NANOSECONDS, Seconds
 
 PASSWORD_CHARACTERS: Final = 64
+"""The default length of a generated password."""
 OLD_PASSWORD_SECONDS: Final = 600
 """How long the former password of `binddn` is tried as well: replicas get the new one later."""
 SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
+"""The stored fields that a read does not show."""
 
 type Urls = Annotated[
     str | None, Meta(description="Addresses, separated by commas and tried in order; `ldap://127.0.0.1` by default.")
@@ -80,7 +86,7 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
 
     @property
     def servers(self) -> set[str]:
-        """The addresses that get `bindpass`."""
+        """The addresses that get `bindpass`. Only the auth method has `rotation_url`, for changes of that password."""
         return set(check_urls(f"{self.url},{getattr(self, 'rotation_url', '')}".lower()))
 
     @property
@@ -92,14 +98,14 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
 
     @property
     def hosts_in_clear(self) -> set[str]:
-        """The other hosts that get passwords without TLS."""
+        """The remote hosts that get passwords without TLS."""
         if self.starttls:
             return set()
         return {host_in(url) for url in self.remote_servers if url.startswith("ldap:")}
 
     def risks(self) -> Iterator[Risk]:
-        """Yield what the connection exposes."""
-        fields = {}
+        """Yield a risk if passwords reach a remote host without verified TLS."""
+        fields = {}  # of the write that would end the risk
         if self.hosts_in_clear:
             fields["starttls"] = "true"
         if self.insecure_tls and self.remote_servers:
@@ -108,9 +114,12 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
             yield exposure(fields)
 
     def with_default_tls[S: Struct](self, sent: S) -> S:
-        """Return the fields of a write, with `starttls` if a further host would otherwise get passwords in clear."""
-        is_unsaid = getattr(sent, "starttls", None) is None
-        if is_unsaid and overwritten(self, sent).hosts_in_clear - self.hosts_in_clear:
+        """Return the fields of a write, with `starttls` on if the write would add a host to `hosts_in_clear`.
+
+        A write that sets `starttls` itself stays as it is.
+        """
+        omits_starttls = getattr(sent, "starttls", None) is None
+        if omits_starttls and overwritten(self, sent).hosts_in_clear - self.hosts_in_clear:
             return replace(sent, starttls=True)
         return sent
 
@@ -134,7 +143,11 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
         return tuple(filter(None, (self.bindpass, self.next_password, self.last_password if is_recent else "")))
 
     def replacing(self, before: Self) -> Self:
-        """Return what a write stores. Only other credentials end a rotation: its password may already be the valid one."""
+        """Return this configuration as it is stored in place of `before`.
+
+        If the write changes `binddn` or `bindpass`, the passwords of rotations are dropped. Otherwise they must stay, because
+        the directory may already have the `next_password` of an unfinished rotation.
+        """
         if (self.account, self.bindpass) == (before.account, before.bindpass):
             return self
         return replace(self, next_password="", last_password="", rotated_ns=0)

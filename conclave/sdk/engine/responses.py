@@ -1,4 +1,8 @@
-"""What an engine returns: responses, and the results of an auth method's logins and renewals."""
+"""What an engine returns: responses, and the results of an auth method's logins and renewals.
+
+The *pipeline* is the core's code around each handler (`core/request/pipeline.py`). It sets some of the fields itself.
+An *entity* is one user across all auth methods, and an *alias* is that user's name at one mount.
+"""
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any
@@ -27,7 +31,8 @@ class Response(Struct):
     download: Download | None = None  # a streamed body; only for operations about one node
     headers: Mapping[str, str] = {}  # additional headers by name; for engines, only those that the mount allows
     mount_type: str = ""  # of the mount that handled the request; the pipeline sets it
-    is_cacheable: bool = False  # by the proxy that has asked; the pipeline sets it, and it is not forwarded
+    # Whether the proxy that sent the request may cache the response. The pipeline sets it, and it is not forwarded.
+    is_cacheable: bool = False
     has_only_advice: bool = False  # all warnings are from `ctx.advise`; the pipeline sets it
     depends_on_time: bool = False  # keeps it out of the server's cache, although its operation has `is_repeatable`
     # For a response in that cache: `data` in its hashed form, by audit device. The pipeline sets it.
@@ -88,21 +93,25 @@ class Login(Struct, frozen=True):
     """The role that the user logged in with, for quotas. Its rate limit applies even if the request did not name it."""
     is_role_counted: bool = False
     """Whether an earlier request of this login has counted for the role's rate limit, so that this one must not."""
+    # One account in an external system may have several names, such as "bob" and "bob@example.com", each with its own alias.
+    # A user must not escape a restriction by logging in with another name. The remaining fields are about these names.
     account_names: Sequence[str] = ()
-    """All names that are proven to be this account's, with the typed one first. The first that has an alias replaces
-    `alias_name`. The login is rejected if the entity of any is disabled, and needs a second factor if any does."""
+    """All names that are proven to be this account's, with the one that the user typed first. The first that has an alias
+    replaces `alias_name`. The login is rejected if the entity of any name is disabled, and needs a second factor if the
+    entity of any name needs one."""
     possible_names: Sequence[str] = ()
     """Names that may be this account's or another's. They restrict the login in the same way, but never give an entity."""
     lockout_names: Sequence[str] = ()
-    """The pipeline sets it, to check a login's lockout again after the second factor."""
+    """The names whose lockout is checked again after the second factor. The pipeline sets them."""
     has_realms: bool = False
     r"""Whether `NAME`, `NAME@realm` and `REALM\NAME` may be one account. For the login that a coroutine returns, the
     pipeline then adds the aliases of these forms to `possible_names`."""
     possible_policies: Sequence[str] = ()
-    """The policies that the method gives to the account's other names. The login is rejected if it lacks one with a
-    restriction, such as `deny`."""
+    """The policies that the method gives to the account's other names. If one of them has a restriction, such as
+    `deny`, and the login would not get that policy, the login is rejected."""
     possible_groups: Sequence[str] = ()
-    """The groups of `possible_names`. The login is rejected if it lacks one with a restriction, or with MFA."""
+    """The groups of `possible_names`. If one of them has a restriction or needs MFA, and the login would not be in that
+    group, the login is rejected."""
 
 
 class SubjectLogin(Login, frozen=True):

@@ -1,4 +1,9 @@
-"""The field `keep_stored`, for writes that replace a whole configuration whose secrets no read returns. Pure."""
+"""The field `keep_stored`, with which a write keeps secrets of the stored configuration. Pure.
+
+Some writes replace a whole configuration. No read returns its secrets, so a client that changes one setting cannot send them
+again. It names them in `keep_stored` instead. An engine allows that only while the address and its verification stay the
+same, because the client could otherwise have the secret sent to a server of its own.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
@@ -19,13 +24,15 @@ type KeepStored = Annotated[
 
 
 def with_stored[S: Struct](sent: S, names: Sequence[str], stored: Mapping[str, Any]) -> S:
-    """Return a request's fields with the stored values of some.
+    """Return a request's fields, with the stored value for each of `names`.
 
     Args:
-        stored: the values that may be kept. Leave a secret out if its address, or how that is verified, changes.
+        names: the request's `keep_stored`.
+        stored: the values that may be kept, by field. Leave a secret out if the write changes the address that gets the
+            secret, or how that address is verified.
 
     Raises:
-        InvalidRequest: a name is not among them.
+        InvalidRequest: a name is not in `stored`.
     """
     for name in names:
         if name not in stored:

@@ -1,5 +1,9 @@
 """The interface between an import and the engines.
 
+An *import* loads a snapshot of Vault or OpenBao, the *source*. For each mount, its engine's `Importer` translates the
+source's records into its own. The *report* tells the operator what was imported, what behaves differently, and what was left
+out.
+
     class TotpImporter(Importer):
         known_paths = ("key/",)
 
@@ -10,7 +14,8 @@
 
 An importer is ordinary code that runs in a thread, on a copy of the state. It may take long, but must not hold all its
 records in memory, and never contacts an external system. Its tasks and leases start when the whole import is committed.
-The source's times are dates, so convert an expiry with `ctx.from_wall`. Never put a secret into the report.
+The source's times are those of the wall clock, but expiry uses the cluster's time; convert them with `ctx.from_wall`. Never
+put a secret into the report.
 
 A restriction that Conclave lacks never vanishes silently: leave the object out (`Unsupported`), or import a form that grants
 less, and say so (`ImportContext.note`).
@@ -60,13 +65,15 @@ class ImportContext(MountContext, Protocol):
         """Import one object in a `with` block.
 
         If the block raises `Unsupported`, a request error, or an error of decoding, its writes are undone, the report names
-        the object, and the import goes on. Blocks may be nested. An object with a kind or with records is then read at its
-        path, without a token; the report names it if that fails, or if a setting differs from its record.
+        the object, and the import goes on. Blocks may be nested.
+
+        If `kind` or `records` is given, the imported object is also checked: it is read at its path, without a token. The
+        report names it if that read fails, or if a setting differs from its record.
 
         Args:
             path: its API path below the mount, for the report.
-            kind: counts it, in the plural: "transit_keys". Empty: it is not counted.
-            records: those that it comes from. The report names their fields that have a value and were not read.
+            kind: under which the report counts it, in the plural: "transit_keys". Empty: it is not counted.
+            records: the source's records of it. The report names their fields that have a value and were not read.
         """
 
     def note(self, path: str, text: str, remedy: str = "") -> None:

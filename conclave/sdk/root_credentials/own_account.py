@@ -23,7 +23,7 @@ _PROBLEM: Final = (
 
 
 def is_among(account: str, *own: str) -> bool:
-    """Tell whether an account is one of the mount's names, in any case. An empty name matches nothing."""
+    """Tell whether an account is one of the mount's names, ignoring case. An empty name matches nothing."""
     return bool(account) and account.casefold() in map(str.casefold, own)
 
 
@@ -36,9 +36,11 @@ def own_account_error(field: str) -> InvalidRequest:
 
 
 def own_account_risk(fields: Mapping[str, str] | None = None, *, path: str = "") -> Risk:
-    """Return the finding about such a role. A write of `fields` mends it; without fields, its deletion does.
+    """Return what `conclave report` says about a role that names the mount's own account, with a remedy.
 
-    Pass the `path` of the configuration if the deletion would take something from the mount's account.
+    Without arguments, the remedy is to delete the role. With `fields`, it is a write of these fields to the role, or to
+    `path`. Deleting a role may take something from the mount's account, such as its access key. In that case, pass the
+    `path` of the configuration, and the fields that give the mount another account.
     """
     if fields:
         return Risk(_PROBLEM, fields, path=path)

@@ -1,10 +1,15 @@
 """What each holder of a policy gains and loses by a new document, judged with all of the holder's policies.
 
+This is the dry run of a change to a policy. A *holder* is anything that has policies, such as a user, a group or a token
+(`holders.py`). A *grant* gives access at one path beside the policies, and a *guard* is a rule with a `deny` or a condition.
+A *template* is a rule's path with a value of the holder's identity in it. `patterns.py` explains patterns and their examples.
+
 Only the most specific rule decides. So a new rule can take away what another policy's wider rule grants, and a removed one
 can uncover it. A decision changes only where a changed rule decides before or afterwards. It is therefore enough to compare
 both ACLs at each changed path, and where it overlaps with each other rule.
 
 Rules for other objects play no part, and are left out first. Most holders then have the same rules, and share one comparison.
+`Near` leaves those rules out, `Comparison` compares one holder's two ACLs, and `Budget` limits the time of both.
 """
 
 import asyncio
@@ -42,7 +47,7 @@ CHARACTERS_MAX: Final = 1024
 REACHES_MAX: Final = 64
 """With more changed secrets and folders, whole mounts count as changed, because each rule is compared with all of them."""
 REQUEST_SHARE: Final = 0.5
-"""Of a request's time limit. The work stops then, so that the client still gets what was found."""
+"""The work stops after this share of the request's time limit, so that the client still gets what was found."""
 _STEP_SECONDS: Final = 0.001
 _LISTINGS: Final = frozenset({"list", "scan"})
 _OPERATIONS: Final = {each.value: each for each in Operation}
@@ -58,17 +63,21 @@ class _Effect(Struct, frozen=True):
 async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[dict[str, Any]]:
     """Return a row for each holder and pattern. `changed` has the rules that only one of the two documents has."""
     rows: list[dict[str, Any]] = []
-    known: dict[object, list[dict[str, Any]]] = {}
+    known: dict[object, list[dict[str, Any]]] = {}  # the rows of earlier comparisons, by the inputs of their two ACLs
     budget = Budget(reader.ctx)
     size = 0
     near = Near(reader, budget, [rule.path for rule in changed])
     everywhere = Near(reader, budget, ["*"])
+    # What replaces the stored policies: nothing for the ACL before the change, and the new document for the ACL after it.
     versions: tuple[dict[str, Policy], ...] = ({}, {policy.name: policy})
     changes_templates = any(rule.is_templated for rule in changed)
 
     async def rows_of(holder: Holder) -> AsyncIterator[dict[str, Any]]:
+        # A template with a forbidden value denies all requests of its holder. So adding or removing one changes the holder's
+        # access everywhere, and not only near the changed rules.
         is_locked_out = changes_templates and any(_filled(holder, holder.load(each)) is None for each in versions)
-        before, after = [await (everywhere if is_locked_out else near).inputs(holder, each) for each in versions]
+        narrowing = everywhere if is_locked_out else near
+        before, after = [await narrowing.inputs(holder, each) for each in versions]
         key = (before, after)
         found = []
         if key in known:
@@ -92,7 +101,7 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
         reader.note(
             "Further changes and holders were not checked, because there are too many. Try fewer rules at once."
         )
-    return sorted(rows, key=lambda row: (row["kind"] != "user", row["kind"], row["name"], row["path"]))
+    return sorted(rows, key=lambda row: (row["kind"] != "user", row["kind"], row["name"], row["path"]))  # users first
 
 
 def _filled(holder: Holder, policies: Sequence[Policy]) -> dict[str, str | None] | None:
@@ -107,7 +116,7 @@ def _filled(holder: Holder, policies: Sequence[Policy]) -> dict[str, str | None]
 
 
 class Near:
-    """Narrows policies to the rules that can matter where the rules with some paths apply.
+    """Narrows policies to the rules that can matter at `paths`, which are the paths of the changed rules.
 
     One object can have several routes, and a rule on one route can guard the others. So each path is widened to its *reach*:
     a pattern for all routes to its objects. On a mount of kv version 2, the reach of "kv/data/app/db" is "kv/+/app/db",
@@ -122,7 +131,10 @@ class Near:
         self._narrowed: dict[Policy, Policy] = {}
 
     async def inputs(self, holder: Holder, replaced: Mapping[str, Policy | None]) -> AclInputs:
-        """Return the input of a holder's ACL there, with other documents for some of its policies; raises `Spent`."""
+        """Return the input for a holder's ACL with only the near rules; raises `Spent`.
+
+        `replaced` overrides stored policies by their names; None removes one.
+        """
         denies_all = AclInputs(())
         if holder.is_disabled:
             return denies_all
@@ -152,7 +164,8 @@ class Near:
         return self._narrowed[policy]
 
     def _is_near(self, path: str) -> bool:
-        """A rule for a name also concerns the listing of the folder with that name."""
+        """Tell whether a rule's path overlaps with a reach."""
+        # Each is also tried with a slash, because a rule for a name also concerns the listing of the folder with that name.
         reaches = self._reaches or ()
         return any(overlap(each, path) or overlap(each, path + "/") or overlap(each + "/", path) for each in reaches)
 
@@ -167,10 +180,15 @@ class Near:
         return {"*"}
 
     def _reach_of(self, path: str) -> tuple[str, str]:
-        """Return a pattern for all routes to a rule's objects, and one for its mount. Only kv has them in a fixed place."""
+        """Return two reaches for a rule's path: one for all routes to its objects, and one for its whole mount.
+
+        For "kv/data/app/db", these are "kv/+/app/db" and "kv*". Only kv's routes have an object's name in a fixed place.
+        With any other engine, both reaches are the whole mount.
+        """
         is_short = len(path) <= CHARACTERS_MAX and path.count("/") < SEGMENTS_MAX
         location = located(self._reader.view, path)[1] if is_short else None
         if location is None or location.mount is None:
+            # No mount is known. A pattern reaches all that starts with its last literal folder: "a/b/+/c" reaches "a/b*".
             whole = literal_start(path).rpartition("/")[0] + "*" if is_pattern(path) else path
             return whole, whole
         start = path.removesuffix(location.relative_path).removesuffix("/")
@@ -190,7 +208,8 @@ class Budget:
     """The time for the comparisons of one request.
 
     Args:
-        cpu_seconds: only their own work counts for this, so a busy node gives the same answer. They may wait only in `steps`.
+        cpu_seconds: a further limit, on the CPU time of the comparisons themselves, so that a busy node gives the same
+            answer. The thread's time between two pauses of `steps` counts as theirs, so they must not wait anywhere else.
     """
 
     def __init__(self, ctx: RequestContext, cpu_seconds: float = inf) -> None:
@@ -216,13 +235,14 @@ class Budget:
 
 
 class Comparison:
-    """The two ACLs of one holder."""
+    """Compares the ACL of one holder before a change with its ACL after the change."""
 
     def __init__(self, reader: Reader, budget: Budget, before: Acl, after: Acl) -> None:
         self._reader = reader
         self.steps = budget.steps
         self._acls = (before, after)
         paths = sorted(before.all_rules.by_path.keys() | after.all_rules.by_path.keys())
+        # The paths of the compared rules, each with its text before the first wildcard.
         self._paths = {
             it: literal_start(it) for it in paths if len(it) <= CHARACTERS_MAX and it.count("/") < SEGMENTS_MAX
         }
@@ -230,6 +250,7 @@ class Comparison:
             reader.note(
                 f"Rules with more than {SEGMENTS_MAX} segments or {CHARACTERS_MAX} characters were not checked."
             )
+        # Rules with `+` can treat the depths below a `*` differently, so `examples` must go deeper than all of them.
         self._slashes_max = max((each.count("/") + 1 for each in self._paths if has_segment_wildcard(each)), default=0)
         self._effects: dict[str, _Effect] = {}
 
@@ -271,7 +292,11 @@ class Comparison:
         return before != after
 
     async def _add_routes_of_guards(self) -> set[str]:
-        """Add the other routes of grants at which a guard on data holds, and return those of changed guards."""
+        """Add to `_paths` where a guard on a secret's data also restricts a grant; return these paths of changed guards.
+
+        A grant on secrets has rules for several routes, and a guard on the data holds at the other routes, too. No rule has
+        these paths, so they would not be compared otherwise.
+        """
         grants = self._grants_on_data()
         guards = self._guard_paths() if grants else set()
         changed: set[str] = set()
@@ -385,10 +410,11 @@ def _rights(ctx: RequestContext, acl: Acl, path: str) -> dict[str, list[object]]
 
 
 def _event_types(acl: Acl, target: Target) -> frozenset[str]:
+    """Return the types of events that the deciding rule and the grants allow at a target."""
     rules = [*(each.permissions for each in acl.covering(target)[:1]), acl.effect(target).added]
     return frozenset(each for rule in rules if rule and rule.has_events for each in rule.event_types)
 
 
 def shown(text: str) -> str:
-    """Return a text about paths with their wildcards, and with dots for a template's unknown value."""
+    """Return a text with example paths as users see it: with `+` and `*`, and "{{...}}" for a template's unknown value."""
     return pattern_of(text).replace(_UNKNOWN, "{{...}}")

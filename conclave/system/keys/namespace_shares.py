@@ -1,9 +1,15 @@
-"""Changes the key shares of a namespace. `system/keys/routes/rekeying.py` runs the same ceremony as for the cluster.
+"""Changes the key shares of a namespace that has its own seal (`namespaces.py`).
+
+`system/keys/routes/rekeying.py` runs the same *ceremony* as for the cluster: an operator starts it and gets a *nonce*, and
+the current shares are then entered one by one, each with that nonce. This module keeps the ceremonies, and stores their
+result.
 
 The new shares are only in the response to the last share. If that response were lost, nobody could unseal the namespace. So
-it is stored for `RESULT_SECONDS`, and its sender can enter the share again to get it (compare `core/seal/rekey_results.py`).
-Only that share and the nonce together decrypt it, and the nonce is never stored. So leaked shares and a copy of the disk do
-not reveal the new shares. Each new leader starts that period again, so an outage does not use it up.
+it is stored for `RESULT_SECONDS`, and the client that sent the last share can enter it again to get the response (compare
+`core/seal/rekey_results.py`). Each new leader starts that period again, so an outage does not use it up.
+
+Only the last share and the nonce together decrypt the stored response, and the nonce is never stored. So leaked shares and a
+copy of the disk do not reveal the new shares.
 """
 
 import asyncio
@@ -43,10 +49,12 @@ class NamespaceShares:
     def __init__(self, node: LocalNode, rotation: NamespaceRotation) -> None:
         self._node = node
         self._rotation = rotation
-        self._ceremonies: dict[bytes, Rekey] = {}  # by the storage keys in `AREA_UNSEALED`
+        # Each unsealed namespace has a record in `AREA_UNSEALED`, and sealing deletes it. The overlay reports only the
+        # storage key of a deleted record, so a ceremony is kept under that key.
+        self._ceremonies: dict[bytes, Rekey] = {}
 
     def hold_ceremonies(self, scope: Scope) -> None:
-        """Discard a ceremony with the scope, at a change of the role, and when its namespace is sealed."""
+        """Discard all ceremonies when the scope ends or the cluster's role changes, and each when its namespace is sealed."""
         node = self._node
         scope.defer(self._ceremonies.clear)
         node.subscribe(scope, Event.ROLE_CHANGED, self._ceremonies.clear)
@@ -58,8 +66,8 @@ class NamespaceShares:
             self._ceremonies.pop(storage_key, None)
 
     def ceremony(self, view: StateView) -> Rekey:
-        """Return the ceremony of a namespace; raises like `seal_of`."""
-        seal_of(view)
+        """Return the ceremony of a namespace, started or not. That of a sealed namespace is a new one, which is not kept."""
+        seal_of(view)  # This raises if the namespace has no seal of its own.
         storage_key = view.root.area(AREA_UNSEALED).directory.key_of(view.namespace.id)
         return Rekey() if view.is_sealed else self._ceremonies.setdefault(storage_key, Rekey())
 
@@ -72,29 +80,38 @@ class NamespaceShares:
         complete: Response,
         sender: dict[str, str],
     ) -> Response:
-        """Put new shares and a new key into effect, and keep the response to the last share, with its sender."""
+        """Put new shares and a new key of the namespace into effect, and store the response to the last share.
+
+        Args:
+            created: the new unseal key and its shares.
+            share: the last share that was entered.
+            nonce: the one that came with that share. In a verification, it differs from the ceremony's own nonce.
+            complete: the response to that share.
+            sender: fields that are stored with the response, and reserve it for this client.
+        """
         assert ctx.attempt is not None, "only the leader runs ceremonies"
         numbers = created.config
         rekey = self.ceremony(ctx.view)
-        started = rekey.nonce
+        ceremony_nonce = rekey.nonce
         async with self._rotation.new_key(ctx.attempt.leadership, ctx.view.namespace.id) as new_key:
 
             def store(context: Context) -> Response:
                 inner = core_context(context)
-                if not started or self.ceremony(inner.view).nonce != started:  # cancelled in the meantime
+                is_cancelled = not ceremony_nonce or self.ceremony(inner.view).nonce != ceremony_nonce
+                if is_cancelled:
                     raise InvalidRequest(NOT_STARTED)
                 seal = with_public_key(seal_of(inner.view), created.key, new_key.earlier)
                 new_key.store(
                     inner.view, structs.replace(seal, shares=numbers.secret_shares, threshold=numbers.secret_threshold)
                 )
                 if rekey.has_backup:
-                    Backups(inner.view, is_recovery=False).put(Backup(started, created.encrypted))
+                    Backups(inner.view, is_recovery=False).put(Backup(ceremony_nonce, created.encrypted))
                 wrapped = wrap(_key(nonce, share), _PURPOSE, msgspec.json.encode({**(complete.data or {}), **sender}))
                 inner.view.root.area(AREA_NAMESPACES).put(REKEY_RESULTS + inner.view.namespace.id, wrapped)
                 return complete
 
             response = await ctx.conclude(store)
-            rekey.finish(started)
+            rekey.finish(ceremony_nonce)
         return response
 
 
@@ -131,12 +148,13 @@ def _key(nonce: str, share: bytes) -> bytes:
 
 
 def expire_results(node: LocalNode, scope: Scope) -> None:
-    """Delete each response some time after this node has first seen it."""
+    """Delete each stored response `RESULT_SECONDS` after this node has first seen it."""
     committed = node.reading()
     results = committed.area(AREA_NAMESPACES).directory.directory(REKEY_RESULTS)
 
     async def expire(storage_key: bytes) -> None:
-        seen = results.record_under(storage_key)
+        seen = results.record_under(storage_key)  # the namespace's id and the encrypted response
+        # A failed deletion is tried again after another period. A newer response for the namespace gets a task of its own.
         while seen is not None and results.record_under(storage_key) == seen:
             await asyncio.sleep(RESULT_SECONDS)
             with contextlib.suppress(RequestError, ClusterError):  # during a restore, or under overload
@@ -147,7 +165,7 @@ def expire_results(node: LocalNode, scope: Scope) -> None:
 
     scope.defer(node.store.overlay.subscribe(results.id, changed))
     for storage_key in committed.transaction.keys(results.id):
-        changed(0, storage_key)
+        scope.spawn(expire(storage_key))
 
 
 def _delete_result(namespace_id: str, wrapped: bytes, root: StateView) -> None:

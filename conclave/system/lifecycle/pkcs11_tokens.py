@@ -1,4 +1,10 @@
-"""What the seal and external keys share of PKCS #11: finding tokens and keys, and encryption. It needs the extra `pkcs11`."""
+"""The PKCS #11 code that the seal and external keys share: finding tokens and keys, and encryption.
+
+In PKCS #11, a *token* is a device that holds keys, such as an HSM. It sits in a numbered *slot*, and is reached through its
+vendor's *library*. A *method* here says how a key encrypts: `GCM` for an AES key, or one of `HASHES` for RSA with OAEP.
+
+This module needs the extra `pkcs11`.
+"""
 
 import contextlib
 import os
@@ -9,7 +15,6 @@ import pkcs11
 from pkcs11 import MGF, Attribute, Mechanism, ObjectClass
 
 GCM: Final = "gcm"
-"""The method of AES keys. That of an RSA key is the name of OAEP's hash."""
 HASHES: Final = {
     "sha1": (Mechanism.SHA_1, MGF.SHA1),
     "sha224": (Mechanism.SHA224, MGF.SHA224),
@@ -17,12 +22,19 @@ HASHES: Final = {
     "sha384": (Mechanism.SHA384, MGF.SHA384),
     "sha512": (Mechanism.SHA512, MGF.SHA512),
 }
+"""OAEP's hash and its mask generation function, by the name of the hash."""
 _NONCE_BYTES: Final = 12
 
 
 @contextlib.contextmanager
 def found_token(path: str, slot: int | None, label: str, serial: str = "") -> Iterator[Any]:
-    """Initialise a library, and yield the first token that fits; raises `NoSuchToken` if none does."""
+    """Initialise the library at `path`, and yield the first token with this slot, label and serial number.
+
+    A slot of None fits any token, and so does an empty label or serial number.
+
+    Raises:
+        NoSuchToken: none fits.
+    """
     library = pkcs11.lib(path)
     try:
         yield _token(library, slot, label, serial)
@@ -38,7 +50,9 @@ def _token(library: Any, slot: int | None, label: str, serial: str) -> Any:
 
 
 def public_half(private: Any) -> Any:
-    """Return the public key of a private key. Some tokens give each half its own label, and others give neither an id."""
+    """Return the public key of a private key."""
+    # The search uses label and id, then only the id, then only the label. Some tokens give the two keys different labels, and
+    # others give them no id.
     label = attribute(private, Attribute.LABEL)
     key_id = attribute(private, Attribute.ID)
     for names in ({"label": label, "id": key_id}, {"id": key_id}, {"label": label}):
@@ -57,7 +71,7 @@ def attribute(key: Any, name: Attribute) -> Any:
 
 
 def encrypted(key: Any, method: str, plaintext: bytes, associated_data: bytes = b"") -> bytes:
-    """Return the ciphertext; with AES, between its nonce and its tag."""
+    """Return the ciphertext. With AES, the result is the nonce, the ciphertext and the tag."""
     nonce = os.urandom(_NONCE_BYTES) if method == GCM else b""
     return nonce + bytes(key.encrypt(plaintext, **_parameters(method, nonce, associated_data)))
 

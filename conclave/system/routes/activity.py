@@ -1,8 +1,11 @@
 """sys/internal/counters/activity and …/config: the number of clients by month, namespace and auth method.
 
-`core/request/activity.py` records them. Source: Vault's API page "sys/internal/counters"; JSON recorded from a real server.
+A *client* is an entity, or else all tokens of a namespace with the same policies. `core/request/activity.py` stores one
+record for each client and month in which it got or renewed a token. This module counts those records.
 
 A month is an `int` here: 12 times the year, plus 0 for January to 11 for December.
+
+Source: Vault's API page "sys/internal/counters"; JSON recorded from a real server.
 """
 
 from collections import Counter
@@ -53,6 +56,8 @@ class Period(Struct):
 
 
 class _Place(NamedTuple):
+    """What clients are counted by: where they were active, and whether they are entities."""
+
     namespace_id: str
     namespace_path: str
     mount_path: str
@@ -86,6 +91,7 @@ class ActivityOperations:
         if ctx.view.namespace.id:
             raise InvalidRequest(ONLY_IN_ROOT)
         before = activity.read_config(ctx.view)
+        # A read shows "default" as "default-disabled", so that spelling is accepted, too.
         enabled = before.enabled if body.enabled is None else body.enabled.removesuffix("-disabled")
         months = before.retention_months if body.retention_months is None else body.retention_months
         if enabled not in ("default", "enable", "disable"):
@@ -98,6 +104,7 @@ class ActivityOperations:
         activity.write_config(ctx.view, ActivityConfig(enabled, months))
         return Response()
 
+    # The two reports change nothing. `writes` only makes them run on the leader.
     @operation("internal/counters/activity", read=Period, writes=True, works=Works.IN_NAMESPACES)
     async def report_activity(self, ctx: RequestContext, body: Period) -> Response:
         """Count the distinct clients of some months, in this namespace and those below it."""
@@ -114,7 +121,7 @@ class ActivityOperations:
         return Response(
             {
                 "by_namespace": namespaces[: body.limit_namespaces] if body.limit_namespaces > 0 else namespaces,
-                "end_time": f"{month_name(last)}-{calendar.monthrange(last // 12, last % 12 + 1)[1]}T23:59:59Z",
+                "end_time": _end_of(last),
                 "months": months,
                 "start_time": _start_of(first),
                 "total": _counts(total),
@@ -139,18 +146,24 @@ def _start_of(month: int) -> str:
     return f"{month_name(month)}-01T00:00:00Z"
 
 
+def _end_of(month: int) -> str:
+    year, months_since_january = divmod(month, 12)
+    _, last_day = calendar.monthrange(year, months_since_january + 1)
+    return f"{month_name(month)}-{last_day}T23:59:59Z"
+
+
 async def _count(ctx: RequestContext, months: Iterable[int]) -> tuple[Counter[_Place], list[dict[str, Any]]]:
     """Return the distinct clients by the place of their first activity, and the description of each month."""
     if not activity.read_config(ctx.view).is_enabled:
         ctx.warn(DISABLED)
     area = ctx.view.root.area(AREA_ACTIVITY)
-    seen: set[str] = set()
+    seen: set[str] = set()  # A record's name is a hash of the client's id, so it is the same in each month.
     total: Counter[_Place] = Counter()
     described = []
     for month in months:
         directory = f"{MONTHS}{month_name(month)}/"
         active: Counter[_Place] = Counter()
-        new: Counter[_Place] = Counter()
+        new: Counter[_Place] = Counter()  # the clients that no earlier month of this report has
         async for name in cooperatively(all_paths(area, directory), AT_ONCE):
             found = area.get(directory + name, Activity)
             if found is None or not _is_visible(ctx, found):

@@ -17,8 +17,10 @@ from conclave.cluster.external.stores.etcd.tls import TlsFiles
 
 
 class Method(NamedTuple):
+    """A gRPC method of etcd."""
+
     path: str
-    response: Any
+    response: Any  # the protobuf class of its response
 
 
 RANGE: Final = Method("/etcdserverpb.KV/Range", rpc.RangeResponse)
@@ -28,9 +30,9 @@ MEMBER_LIST: Final = Method("/etcdserverpb.Cluster/MemberList", rpc.MemberListRe
 _AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", rpc.AuthenticateResponse)
 
 _REQUIRE_LEADER: Final = (("hasleader", "true"),)
-"""A member without a leader rejects the call instead of holding it."""
+"""With this metadata, a member without a leader rejects a call instead of holding it."""
 _OPTIONS: Final = (
-    ("grpc.max_receive_message_length", -1),  # The caller limits its pages.
+    ("grpc.max_receive_message_length", -1),  # Unlimited, because the caller limits its pages.
     ("grpc.enable_retries", 0),
     ("grpc.use_local_subchannel_pool", 1),  # A new channel must not inherit a dead socket, or a pause between attempts.
     ("grpc.service_config_disable_resolution", 1),
@@ -61,7 +63,7 @@ class Connection:
         }
         self._metadata: tuple[tuple[str, str], ...] = _REQUIRE_LEADER
         self._logging_in = asyncio.Lock()
-        self._calls = 0
+        self._calls = 0  # in progress
         self._is_closing = False
 
     @property
@@ -84,7 +86,7 @@ class Connection:
                 if not self._settings.password:
                     raise
             async with self._logging_in:
-                if self._metadata is metadata:
+                if self._metadata is metadata:  # Otherwise a concurrent call has logged in meanwhile.
                     await self.log_in()
             return await self._send(method, request, self._metadata)
         finally:
@@ -107,7 +109,7 @@ class Connection:
         self._metadata = metadata
 
     async def close(self) -> None:
-        """Close it as soon as no call is in progress; gRPC would cancel the tasks that wait for one."""
+        """Close the channel once no call is in progress, because gRPC would cancel the tasks that wait for a call."""
         self._is_closing = True
         if not self._calls:
             await self._channel.close()

@@ -1,9 +1,9 @@
-"""PostgreSQL, by the driver asyncpg.
+"""The database engine's plugin for PostgreSQL, by the driver asyncpg. `sdk/databases/__init__.py` documents its interface.
 
 * All statements of an operation are one message to the database, and one transaction: if one fails, nothing has changed.
 * Accounts can be created concurrently. PostgreSQL rejects some grants on the same objects then; these are tried again.
 * The database expires an account by itself (`VALID UNTIL`) a few seconds after the lease.
-* If an account cannot be deleted, it loses its login and its rights, each in a transaction of its own.
+* If an account cannot be deleted, it is *locked out*: it loses its login and its rights, each in a transaction of its own.
 * No prepared statement outlives its transaction, so a pooler such as PgBouncer may be in between.
 
 Source: Vault's page "PostgreSQL database plugin HTTP API".
@@ -52,6 +52,7 @@ GRACE_NS: Final = 5 * 10**9
 HOST_SECONDS: Final = 3
 """The default of `connect_timeout` for a host that is not the last."""
 TRIES_MAX: Final = 20
+"""How often a transaction is tried while it fails with one of `_CONFLICTS`."""
 RENEWAL: Final = """ALTER ROLE "{{name}}" VALID UNTIL '{{expiration}}';"""
 ROTATION: Final = """ALTER ROLE "{{username}}" WITH PASSWORD '{{password}}';"""
 _CONFLICTS: Final = frozenset({"40001", "40P01", "XX000"})
@@ -69,11 +70,16 @@ _DENIED: Final = ("28", "08P01")
 """How the codes of a rejected login begin; the second is PgBouncer's."""
 _WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
 _AFTER_PASSWORD: Final = frozenset({"InitializeSessionUserId", "InitPostgres", "CheckMyDatabase"})
-"""The server's functions that check an account's limits and its database. Their codes also occur before the password."""
+"""The server's functions that check an account's limits and its database, after its password.
+
+An error from one of them proves that the password is correct. The error's code would not prove that, because the same codes
+also occur before the password is checked.
+"""
 _DUPLICATE_OBJECT: Final = "42710"
 _NO_SUCH_OBJECT: Final = "42704"
 _LOCK_TIMEOUT: Final = "SET LOCAL lock_timeout = '2s'"
-"""An open transaction of the account must not delay its revocation until the time for the lock-out is gone."""
+"""Limits the wait of a revocation for a lock. An open transaction of the account could otherwise use up the revocation's
+time, and leave none to lock the account out."""
 _ROLE: Final = "SELECT 1 FROM pg_roles WHERE rolname = $1::text::name"
 _RIGHTS: Final = """
 SELECT DISTINCT CASE classid
@@ -94,18 +100,25 @@ FROM pg_shdepend JOIN pg_roles ON refclassid = 'pg_authid'::regclass AND refobji
 WHERE rolname = $1::text::name AND deptype = 'a'
     AND dbid IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
 """
-"""The beginning of a statement that revokes each right of a role, in this database and on the server."""
+"""Returns a row for each right of the role `$1`, in this database and on the server.
+
+A row is the beginning of the statement that revokes the right, such as "REVOKE ALL ON TABLE public.orders"; "FROM role" must
+follow. `pg_shdepend` has a row with `deptype` 'a' for each object whose privileges name the role.
+"""
 _REVOKE_RIGHTS: Final = f"""DO $$ BEGIN EXECUTE coalesce((
     SELECT string_agg(beginning || ' FROM ' || quote_ident($1) || ' CASCADE', ';') FROM ({_RIGHTS}) AS rights (beginning)
 ), ''); END $$"""  # noqa: S608  # of constants
-"""Runs those statements within the database. A block takes no parameters, so `$1` must be replaced."""
+"""Runs the statements of `_RIGHTS` within the database. A DO block takes no parameters, so `$1` must be replaced."""
 _MEMBERSHIPS: Final = """
 SELECT 'REVOKE ' || roleid::regrole FROM pg_auth_members JOIN pg_roles ON member = pg_roles.oid
 WHERE rolname = $1::text::name
 """
 _TERMINATE_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
 _LOGIN: Final[ContextVar[asyncio.Timeout | None]] = ContextVar("login", default=None)
-"""Ends the engine's current login. The node's own store uses the same driver, without a limit."""
+"""The timeout with which `_end_login` can end the engine's login in progress; see `_limited_login`.
+
+It is None for other logins. The node's own store uses the same driver, and has no limit on its SCRAM iterations.
+"""
 
 
 class _Attempt(NamedTuple):
@@ -145,6 +158,8 @@ class PostgreSql(Plugin):
     feature = None
 
     def __init__(self, settings: Settings) -> None:
+        # During a rotation, the engine's account may have either of several passwords. `_password` is tried first, and
+        # becomes the one that has last worked.
         self._addresses = {password: address_of(settings, password) for password in settings.passwords}
         self._password = settings.passwords[0]
         self._is_confined = settings.is_confined
@@ -156,6 +171,7 @@ class PostgreSql(Plugin):
         authentication = settings.details.get("password_authentication") or ""
         if settings.is_new and authentication not in {"", "password", "scram-sha-256"}:
             raise InvalidRequest("password_authentication must be password or scram-sha-256")
+        # With SCRAM, the statements get a verifier in place of a new password (`postgresql_passwords.py`).
         self._is_scram_by_default = settings.defaults_to_scram and not authentication
         self._is_scram = self._is_scram_by_default or authentication == "scram-sha-256"
         self._context: ssl.SSLContext | None = None
@@ -164,8 +180,13 @@ class PostgreSql(Plugin):
     # -- connecting --
 
     async def _connect(self, *, needs_session: bool = True) -> Any:
-        """Log in. Without `needs_session`, return None after an error that follows a correct password."""
-        if self._addresses[self._password].parameters.get("service"):  # its parameters may require TLS
+        """Log in with the first password that the database accepts, and return the connection.
+
+        A caller that only tests the password passes `needs_session=False`. It gets None instead of an error if the password
+        is correct, but the login fails later, as for an account that has reached its limit of connections.
+        """
+        # `service` is still among the parameters only if it was not found. It cannot be ignored, because it may require TLS.
+        if self._addresses[self._password].parameters.get("service"):
             raise NotReached("the service of connection_url is not in the node's service file")
         tls = self._addresses[self._password].tls
         if tls is not None and (self._context is None or tls.has_files):  # files may have been renewed
@@ -178,9 +199,9 @@ class PostgreSql(Plugin):
                 self._password = password
                 return opened
             if not any(_code(failure).startswith(_DENIED) for failure in failures):
-                break
-        kind = _login_error(failures)
-        raise kind(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
+                break  # No host has rejected the login, so another password would not help.
+        error_class = _login_error(failures)
+        raise error_class(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
 
     async def _first_host(self, address: libpq.Address) -> _Attempt:
         """Connect to the first host that accepts the engine's login. A wrong password ends the search."""
@@ -210,9 +231,10 @@ class PostgreSql(Plugin):
                     if _code(error) == _WRONG_PASSWORD:
                         return _Attempt(None, failures)
                     if isinstance(error, TimeoutError):
-                        break
+                        break  # Go on with the next host.
                     if len(address.uses_tls) > 1 and str(error).endswith("rejected SSL upgrade"):
-                        failures.pop()  # that is allowed, and would hide the cause
+                        # The address also allows a login without TLS, so this error would only hide the real cause.
+                        failures.pop()
         return _Attempt(None, failures)
 
     async def _log_in(
@@ -269,15 +291,15 @@ class PostgreSql(Plugin):
         if not self._is_static:
             async with self._connection(is_fresh=True) as connection:
                 await connection.execute("SELECT 1")
-        elif opened := await self._connect(needs_session=False):
+        elif opened := await self._connect(needs_session=False):  # Of a static role, only the password is tested.
             await _close(opened)
         return self._password
 
     @contextlib.asynccontextmanager
     async def _connection(self, new_passwords: Sequence[str] = (), *, is_fresh: bool = False) -> AsyncIterator[Any]:
-        """Yield a connection, and convert the driver's errors."""
+        """Yield a connection, and convert the driver's errors. Their messages hide the secrets and `new_passwords`."""
         asyncpg = driver("asyncpg", "postgresql")
-        rejection = None
+        rejection = None  # It is raised after the connection, which is still usable, is back in the pool.
         try:
             async with self._pool.connection(is_fresh=is_fresh) as connection:
                 try:
@@ -323,6 +345,7 @@ class PostgreSql(Plugin):
                 return
 
     async def _as_sent(self, password: str, statements: Sequence[str]) -> str:
+        """Return the value for `{{password}}`: the password's SCRAM verifier, or the password itself."""
         if self._is_scram_by_default:
             await scanned(statements, lambda: check_takes_verifier(statements))
         return scram_verifier(password) if self._is_scram else password
@@ -368,6 +391,8 @@ class PostgreSql(Plugin):
             if await self.exists(name, hosts):
                 await self._lock_out(name)
                 raise
+            # The database has no such account, so the revocation is complete. But statements may instead manage the rows of
+            # an application's table. `exists` says nothing about those, so their error stands.
             if not (rejection.code == _NO_SUCH_OBJECT or is_about_accounts(expanded(statements))):
                 raise
 
@@ -377,10 +402,11 @@ class PostgreSql(Plugin):
 
     async def _drop(self, role: str) -> None:
         drop = f"DROP ROLE IF EXISTS {_identifier(role)}"
-        name = f"convert_from(decode('{role.encode().hex()}', 'hex'), 'UTF8')"  # No name can end a string or the block.
+        # The name is sent in hexadecimal, so that none of its characters can end a string or the DO block.
+        name = f"convert_from(decode('{role.encode().hex()}', 'hex'), 'UTF8')"
         try:
             await self._run([_LOCK_TIMEOUT, _REVOKE_RIGHTS.replace("$1", name), drop], None)
-        except Rejected:  # also without PL/pgSQL, which the lock-out does not need
+        except Rejected:  # The DO block also fails if PL/pgSQL is not available. The lock-out works without it.
             if await self.exists(role, ()):
                 await self._lock_out(role)
                 await self._run([_LOCK_TIMEOUT, drop], None)
@@ -389,7 +415,7 @@ class PostgreSql(Plugin):
         """Forbid a role's logins, revoke its rights, and terminate its sessions, as far as the engine's account may."""
         await self._terminate_sessions(role)  # they may hold locks
         await self._run_possible([f"ALTER ROLE {_identifier(role)} NOLOGIN"])
-        await self._terminate_sessions(role)
+        await self._terminate_sessions(role)  # those that have begun meanwhile
         for query in (_MEMBERSHIPS, _RIGHTS):
             with contextlib.suppress(Rejected):
                 await self._run_possible(await self._revocations(query, role))
@@ -421,7 +447,11 @@ class PostgreSql(Plugin):
 
 @contextlib.asynccontextmanager
 async def _limited_login() -> AsyncIterator[None]:
-    """End a login with too many iterations at once. After an error in its protocol, the driver would wait for the server."""
+    """Make a login fail at once if the server asks for too many SCRAM iterations (`sdk/databases/scram.py`).
+
+    The driver calls `_end_login` then. An exception from there is not enough: after an error in its protocol, the driver
+    would wait for the server. So the login runs within a timeout without a deadline, which `_end_login` makes expire.
+    """
     limit_iterations(driver("asyncpg.protocol.protocol", "postgresql"), _end_login)
     ending = asyncio.timeout(None)
     token = _LOGIN.set(ending)

@@ -1,4 +1,8 @@
-"""oidc/client, oidc/assignment: applications, and the entities and groups that may sign in to them."""
+"""oidc/client, oidc/assignment: the applications for which Conclave is the OIDC provider, and who may sign in to them.
+
+A *client* is such an application. A `confidential` client gets a secret, and a `public` one does not. An *assignment* is a
+named list of entities and groups, and a client names the assignments whose users may sign in. `records.py` stores both.
+"""
 
 import re
 from typing import Annotated, Any, Final
@@ -31,6 +35,7 @@ from conclave.sdk import (
 from conclave.sdk.crypto import new_base62
 
 _REDIRECT_URI: Final = re.compile(r"(?!javascript:|data:)[a-z][a-z0-9+.-]*:\S+", re.IGNORECASE)
+"""An absolute address with any scheme but `javascript:` and `data:`."""
 
 
 @common("redirect_uris", "assignments", "client_type", "key")
@@ -129,8 +134,9 @@ def _described(client: Client) -> dict[str, Any]:
 
 
 def _configured(ctx: Context, name: str, body: WriteClient) -> Client:
+    """Return the client as a write would leave it, without storing it. `save_with_key` calls this twice."""
     before = Client.find(ctx, name)
-    client = updated(before or Client(name, new_base62(ctx.random, 32)), body)
+    client = updated(before or Client(name, client_id=new_base62(ctx.random, 32)), body)
     if client.client_type not in (CONFIDENTIAL, PUBLIC):
         raise InvalidRequest(f'invalid client_type "{client.client_type}"')
     for fixed in ("key", "client_type"):

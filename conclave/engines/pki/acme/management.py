@@ -58,7 +58,7 @@ class ManagementOperations(Engine):
             raise InvalidRequest("the account's owner has deactivated it, which is final")
         if account.status is Status.VALID and body.status == Status.REVOKED:
             cleanup.close_account(ctx, account, Status.REVOKED)
-        elif account.status != body.status:
+        elif account.status != body.status:  # A revoked account is restored.
             account.status = Status.VALID
             account.since_ns = ctx.wall_ns
             account.save(ctx.storage)

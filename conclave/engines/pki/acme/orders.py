@@ -1,6 +1,11 @@
 """Orders, their authorizations and their challenges, as clients see them (RFC 8555, sections 7.4 and 7.5).
 
-An account sees only its own orders. The id of an authorization is the id of its order and its position there.
+An *order* asks for a certificate for some *identifiers*: names and addresses. It has an *authorization* for each of them,
+called `proof` in the code. The client proves its control of the identifier by one *challenge* of its choice, such as
+`http-01`. `Authorization.challenge` is the kind that it has chosen, and empty until then. `challenges/` validates it.
+
+An account sees only its own orders. Authorizations are stored within their order, so the id of one is "ORDER_ID-POSITION".
+Each handler gets a `Call`: a request whose signature is verified (`exchange.py`).
 """
 
 from typing import Any, Final
@@ -22,7 +27,7 @@ IDENTIFIERS_MAX: Final = 100
 LIFETIME_SECONDS: Final = 24 * 3600
 """Time to prove the names and to finalize."""
 RECENT_MAX: Final = 50
-"""An account's list of orders has this many, because each takes a read."""
+"""An account lists only this many of its latest orders, because listing takes a read for each."""
 
 
 class _NewOrder(Struct, rename="camel"):
@@ -39,14 +44,14 @@ def create(call: Call) -> Response:
     """Create an order for names that the directory's role allows."""
     ctx = call.ctx
     account = call.account
-    authorizations = [Authorization(each, jws.encode(ctx.random(32))) for each in _identifiers(call)]
+    authorizations = [Authorization(each, token=jws.encode(ctx.random(32))) for each in _identifiers(call)]
     order = Order(new_uuid(ctx.random), account.id, ctx.now_ns + LIFETIME_SECONDS * NANOSECONDS, authorizations)
-    account = strangers.admit_order(ctx, account, order)
+    account = strangers.admit_order(ctx, account, order)  # This counts the order, and raises if a limit is reached.
     account.order_count += 1
     account.recent_orders = [*account.recent_orders, order.id][-RECENT_MAX:]
     account.save(ctx.storage)
     order.save(ctx.storage)
-    ctx.storage.put(order.unfinished_path, b"")
+    ctx.storage.put(order.unfinished_path, b"")  # an index of the account's orders without a certificate
     ctx.schedule(cleanup.TASK + order.id, order.expires_ns)
     return shown(call, order, status=201)
 
@@ -111,6 +116,7 @@ def authorization(call: Call, auth_id: str) -> Response:
             raise Problem("malformed", "only a pending or valid authorization can be deactivated")
         proof.status = Status.DEACTIVATED
         order.save(call.ctx.storage)
+    # The client can choose among all kinds of challenges. After a result, only the chosen kind is shown.
     is_decided = proof.status in (Status.VALID, Status.INVALID)
     kinds = (proof.challenge,) if is_decided else proof.identifier.challenges
     document = {
@@ -130,7 +136,7 @@ def challenge(call: Call, auth_id: str, kind: str) -> Response:
     proof = order.authorizations[position]
     if kind not in proof.identifier.challenges:
         raise missing("the challenge")
-    if call.message.payload and proof.challenge != kind:
+    if call.message.payload and proof.challenge != kind:  # A repeated request for the chosen kind starts nothing.
         call.message.read(dict[str, Any])  # Rejects a payload that is not a JSON object.
         if (status := order.status_of(proof, call.ctx.now_ns)) is not Status.PENDING:
             raise Problem("malformed", f"the authorization is {status}")

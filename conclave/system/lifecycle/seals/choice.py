@@ -1,4 +1,8 @@
-"""Compares a node's configured seals with the seal of a state. Pure.
+"""Decides how a node unseals, by comparing the seals in its configuration file with the seal of its state. Pure.
+
+The state's `SealConfig` says how its unseal key is protected: by key shares ("shamir"), or by an *automatic seal*, a
+`KeyService` that has encrypted it as `stored_key`. To *migrate* to another seal, the operator marks the old seal's block as
+disabled, and adds a block for the new one. With the automatic seals A and B:
 
 state        configuration            result
 shamir       none                     key shares unseal
@@ -39,11 +43,13 @@ class Seals(Struct, frozen=True):
         return SHAMIR if self.current is None else self.current.type
 
     def is_migration(self, config: SealConfig) -> bool:
-        """Tell whether the configuration moves this state to another seal."""
-        if config.stored_key is None:
+        """Tell whether the configured seals move the state whose seal is `config` to another seal."""
+        if config.stored_key is None:  # The state has key shares.
             return self.current is not None
         if self.disabled is None or self.disabled.type != config.type:
             return False
+        # Both seals may have one type, so the fingerprint of the type and the key's location tells them apart. If it is that
+        # of the enabled seal, the state has been migrated already.
         return self.current is None or self.current.fingerprint != config.stored_key.fingerprint
 
     def service_for(self, config: SealConfig) -> KeyService:

@@ -1,4 +1,10 @@
-"""The received records of an import: a sorted table in an unnamed file, under a key that only this process has."""
+"""Keeps the received records of an import on disk, so that importers can look them up without holding all in memory.
+
+The client sends the decrypted records of a Vault snapshot as a *stream* of *blocks* (`formats/import_stream.py`). A block
+maps paths to values, and the paths ascend across all blocks. So a binary search of the blocks' first paths finds any record.
+
+The records are secrets. So the file has no name, and each block is encrypted with a key that only this process has.
+"""
 
 import bisect
 import contextlib
@@ -17,7 +23,7 @@ from conclave.storage.snapshot.archive import new_spool
 
 BLOCKS_CACHED_MAX: Final = 64
 CACHED_BLOCK_BYTES_MAX: Final = 256 << 10
-"""Of larger blocks, only the last one is cached."""
+"""Of the blocks that are larger than this, only the last one that was read is cached."""
 
 
 class Spool(SortedRecords):
@@ -35,7 +41,7 @@ class Spool(SortedRecords):
         # In the file, block n lies between `_offsets[n]` and `_offsets[n + 1]`.
         self._offsets = array("Q", [0])
         self._last_path = ""
-        self._was_read = bytearray()
+        self._was_read = bytearray()  # a flag for each block, so that `read_count` counts it only once
         self._small_block = lru_cache(BLOCKS_CACHED_MAX)(self._read_block)
         self._large_block = lru_cache(1)(self._read_block)
         self.record_count = self.read_count = 0
@@ -55,7 +61,8 @@ class Spool(SortedRecords):
             paths = list(decode_block(block))
             if not paths or paths[0] <= self._last_path or paths != sorted(paths):
                 raise ValueError("its paths do not ascend")
-            written = self._file.write(self._cipher.encrypt(_nonce(len(self._first_paths)), block, None))
+            number = len(self._first_paths)
+            written = self._file.write(self._cipher.encrypt(_nonce(number), block, None))
             self._offsets.append(self._offsets[-1] + written)
             self._first_paths.append(paths[0])
             self._was_read.append(False)
@@ -100,4 +107,5 @@ class Spool(SortedRecords):
 
 
 def _nonce(block_number: int) -> bytes:
+    # A counter is enough, because each spool has its own key, and writes each block once.
     return block_number.to_bytes(12)

@@ -1,7 +1,12 @@
-"""A group with its members, parents and alias. Each change of members has a review.
+"""The page of a group, with its members, parents and alias.
 
-People and the groups of providers join and leave through `membership.py`'s routes. These take no other subgroups, so the page
-replaces that list as a whole, starting from a fresh read, never from the page that was shown.
+Each change of members has a *review*: the first post only shows what would change. That page posts the form again with the
+field `reviewed`, which makes the change.
+
+A member is a person or a subgroup. A *provider's group* is a subgroup that stands for a group in an external system, such as
+LDAP. People and providers' groups join and leave through the routes `sys/access/add-member` and `remove-member`
+(`membership.py`). These routes take no other subgroups. For those, the page replaces the group's whole list of subgroups,
+starting from a fresh read, never from the page that was shown.
 """
 
 from typing import Final
@@ -23,6 +28,7 @@ from conclave.ui.pages.access.identities import ENTITY, GROUP, Kind
 from conclave.ui.pages.access.related import Details
 
 _MEMBERS: Final = {ENTITY: "member_entity_ids", GROUP: "member_group_ids"}
+"""The field of a group for each kind of member."""
 _SUBGROUP_CAVEAT: Final = "For a subgroup, this review does not list who gains or loses access."
 
 
@@ -45,9 +51,9 @@ async def show_group(ctx: PageContext, key: str) -> Response:
         form = forms.get(ctx.form["action"])
         if form:
             response = await _change_members(ctx, group, form)
-        else:
+        else:  # "add-alias"
             response = await alias_form.add(ctx, group)
-        if response:
+        if response:  # Otherwise the form has an error, and the page shows it.
             return response
     kinds_by_path = {kind.list_path + each: kind for kind in _MEMBERS for each in _member_ids(group, kind)}
     shown, next_after = await _page_of_members(ctx, group)
@@ -77,7 +83,7 @@ async def show_group(ctx: PageContext, key: str) -> Response:
 
 async def _page_of_members(ctx: PageContext, group: Details) -> tuple[list[str], str]:
     """Return the paths of a page of members, and the next `after`. They are paged by name, or by id if there are many."""
-    paths: dict[str, str] = {}
+    paths: dict[str, str] = {}  # by the key for sorting and paging: "NAME ID", or only the id without a name
     for kind in _MEMBERS:
         ids = _member_ids(group, kind)
         options = await references.with_ids(ctx, kind.reference, ids) if len(ids) <= references.OPTIONS_MAX else []
@@ -134,7 +140,7 @@ async def _change_subgroup(
     path = GROUP.list_path + subgroup_id
     subgroup = (await related.read_all(ctx, await ctx.api.permissions([path]), [path])).get(path, {})
     alias = subgroup.get("alias") or {}
-    if alias.get("mount_type") in METHODS_WITH_GROUPS:
+    if alias.get("mount_type") in METHODS_WITH_GROUPS:  # It is a provider's group.
         fields = {"group": group["name"], "name": alias["name"], "provider": alias["mount_path"]}
         return await answers.review(ctx, form, membership.ADD if joins else membership.REMOVE, fields)
     # Read the group again, because its subgroups may have changed during the searches.
@@ -154,7 +160,7 @@ async def _change_subgroup(
 
 
 def _subgroup_review(group: str, subgroup: str, *, joins: bool) -> answers.Answer:
-    """Return the review of a change that no route previews, in the form of those routes' responses."""
+    """Return the review for a subgroup that the membership routes do not take, in the form of their dry runs."""
     if joins:
         summary = f"The group {subgroup} is a member of {group}."
         note = f"All members of {subgroup} get the access of {group}, and of its parent groups."

@@ -5,6 +5,10 @@ exactly once, on the event loop. Raft (`node/`) and external stores (`external/`
 propose, read_barrier, role, leader. `Peers` and `Membership` are for the cluster's own operations (forwarding, join,
 remove-peer).
 
+A *detached* node belongs to no cluster yet. An *incarnation* is the random id of a node's data directory. The *authority* is
+the cluster's own CA, which signs the certificates of its members. An *announcement* is a node's report about itself to its
+peers; it is the source of most fields of `Peer`.
+
 Every method is called on the event loop; nothing here blocks.
 """
 
@@ -33,13 +37,14 @@ class NodeState(Enum):
 
 
 class ArchiveStatus(Struct, array_like=True, frozen=True):
-    """An archive as the active node announces it. Sent: new fields go last."""
+    """An archive, which is a continuous backup, as the active node announces it. Sent: new fields go last."""
 
     name: str
     state: str = "running"
     newest_seconds: int = 0  # the last time that it can restore
-    # The checksum of the last segment that is known to be genuine. Once a new epoch has started, the keys of the old one no
-    # longer prove that a segment is genuine. So the next active node recognises that segment by this checksum.
+    # The checksum of the last segment (a batch of archived writes) that is known to be genuine. After a rotation has started
+    # a new epoch (`storage/barrier/keyring.py`), the old keys no longer prove that a segment is genuine. So the next active
+    # node recognises that segment by this checksum.
     known_checksum: bytes = b""
 
 
@@ -78,7 +83,7 @@ class Peer(Struct, frozen=True):
     unsealing: int = 0  # random, generated at each unsealing; known only to members
     lag: int = 0  # entries that another member had applied and this one had not, at its last announcement
     snapshots: SnapshotStatus = SnapshotStatus()
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[Condition, ...] = ()  # its failing health checks
     clock_offset_seconds: float | None = None  # its wall clock minus this node's; None: unknown
     authority_serial: int = 0  # the last `Authority.serial` that it has completed; 0 until it is first unsealed
 
@@ -169,7 +174,7 @@ class Replica(Protocol):
 
 
 def failure_tolerance(peers: Sequence[Peer], *, has_votes: bool = True) -> int:
-    """Return how many voters that could lead there are beyond a quorum.
+    """Return how many healthy voters can fail without the loss of the quorum.
 
     `has_votes` is False on an external store, where one node is enough.
     """
@@ -203,9 +208,10 @@ class StateMachine(Protocol):
         """Raise `Corrupt` if records of the state at an index are damaged. Without that state's keys, do nothing."""
 
     async def confirm_state(self, receiver: int | None = None, fallback: StateCheck | None = None) -> bool:
-        """Tell whether a copy of the state that has just been begun may be used.
+        """Tell whether a copy of the state, such as a snapshot, may be used. Call it just after beginning the copy.
 
-        It may not if a member has other records, and none has the same. If no member responds, it may.
+        A copy would spread any damage of this node's state, so the state is compared with those of other members. The copy
+        must not be used if a member has other records, and none has the same. If no member responds, it may be used.
 
         Args:
             receiver: the Raft id of the member that gets the copy; it is not asked.

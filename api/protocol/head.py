@@ -1,5 +1,8 @@
 """Reads the head of an HTTP/1 request, and determines the framing of its body. Pure.
 
+The *head* is the request line with the headers. Its *header block* starts at the version in the request line, and ends with
+the empty line. The *framing* tells where the body ends: after `Content-Length` bytes, or with its last chunk.
+
 No other code in this server parses heads, so there cannot be two opinions about method, target, host or length. Input that a
 proxy might interpret differently is rejected: two lengths, a length beside chunks, a transfer coding other than `chunked`, a
 lone LF, a missing, second or malformed `Host`, a space before a colon, a folded line.
@@ -108,6 +111,7 @@ class Headers(Struct, frozen=True):
 
     def fields(self) -> list[tuple[bytes, bytes]]:
         """Return all headers in order, their names in lower case."""
+        # The slice leaves out the version, and the two empty parts at the end.
         fields = (field.partition(b":") for field in self.block.split(_END_OF_LINE)[1:-2])
         return [(name.lower(), value.strip(b" \t")) for name, _, value in fields]
 
@@ -131,11 +135,13 @@ class Headers(Struct, frozen=True):
 
 
 class Head(Struct, frozen=True):
+    """A parsed request line with its headers."""
+
     method: bytes
     path: bytes  # raw, as sent: "/v1/secret/data/a%20b"
     query: bytes
     headers: Headers  # with `new_token`, those of an earlier request
-    length: int  # the number of received bytes that it used
+    length: int  # of the head, with any empty lines before it; the body starts at this offset
     new_token: bytes = b""  # replaces the token in `headers`
 
     def own_headers(self) -> Headers:
@@ -176,10 +182,11 @@ def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | N
         query = line["query"] or b""
     else:
         method, path, query = line.groups(b"")
-    if known is not None:  # The header block may be the previous one, perhaps with another token.
+    if known is not None:
+        # Build the block that this request has if at most its token has changed, and compare that with the received bytes.
         block = known.block
         token = b""
-        if known.around_token:
+        if known.around_token:  # The new token would start where the previous one did.
             found = _TOKEN_VALUE.match(received, version_start + len(known.around_token[0]))
             if found:
                 token = found[0]
@@ -188,7 +195,7 @@ def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | N
         if end <= HEAD_BYTES_MAX and received[version_start:end] == block:
             return Head(method, path, query, known, end, token)
     headers = _with_other_length(received, version_start, known) or _read_headers(received, version_start)
-    if not isinstance(headers, Headers):
+    if not isinstance(headers, Headers):  # a fault, or None for an incomplete head
         return headers
     return Head(method, path, query, headers, version_start + len(headers.block))
 
@@ -284,7 +291,7 @@ def _frame(block: bytes, values: dict[bytes, bytes], *, has_repeats: bool) -> He
     return Headers(
         block,
         values,
-        length,
+        body_bytes=length,
         is_last=b"close" in options or (is_old and b"keep-alive" not in options),
         is_old=is_old,
         expects_continue=bool(expected) and not is_old and length != 0,

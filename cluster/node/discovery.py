@@ -1,5 +1,9 @@
 """How two nodes that have lost each other exchange their addresses: one node's part, as requester and as responder.
 
+If the cluster addresses of two members have changed, neither can dial the other to report its new one. But one of them may
+still reach the other's API. Anybody can call that API, so each node signs its address with the key of its certificate. The
+signature also covers a fresh value that the other node has chosen: the responder's *challenge*, or the requester's *nonce*.
+
     requester                                responder
       ── request for a challenge ────────────▶
       ◀─────────────────────── a challenge ──   the responder stores nothing
@@ -13,8 +17,8 @@ The messages are opaque to their carrier (`core`, over the API). Rules, in addit
   challenge than the last one, so none is accepted twice. Clocks need not agree.
 * This node tells its address only to proven members, and to nodes that it contacts itself.
 * The responder also returns the addresses of other members that it knows. A member's own report takes precedence.
-* The only result is an address to dial. The node there must have the member's certificate, and only announcements over that
-  connection are ever recorded.
+* The only result is an address to dial, and the node there must have the member's certificate. The log records an address
+  only after the member has announced it over a cluster connection.
 """
 
 import hmac
@@ -68,7 +72,7 @@ class Discovery(replica.Discovery):
         self._takes_part = takes_part
         self._runtime = runtime
         self._secret = runtime.random_bytes(32)
-        self._last_number = 0
+        self._last_number = 0  # of the last challenge that this process has issued
         self._heard: dict[int, int] = {}  # for each member, the number of its last used challenge
 
     @property
@@ -85,6 +89,8 @@ class Discovery(replica.Discovery):
     @override
     def challenge(self) -> bytes:
         self._check_takes_part()
+        # A challenge is a number with its MAC, so this node can recognise it without storing it. The number is the time in
+        # microseconds, which tells the challenge's age. It always rises, which tells the later of two challenges.
         self._last_number = max(self._last_number + 1, int(self._runtime.clock() * 1e6))
         number = self._last_number.to_bytes(_NUMBER_BYTES, "big")
         return number + self._mac(number)
@@ -92,7 +98,7 @@ class Discovery(replica.Discovery):
     def _mac(self, number: bytes) -> bytes:
         return hmac.digest(self._secret, b"challenge" + number, "sha256")
 
-    def _number_of(self, challenge: bytes) -> int:
+    def _verified_number(self, challenge: bytes) -> int:
         number = challenge[:_NUMBER_BYTES]
         if not hmac.compare_digest(challenge[_NUMBER_BYTES:], self._mac(number)):
             raise SignedAddressRejected("the signed address has no challenge of this process; request one")
@@ -105,14 +111,14 @@ class Discovery(replica.Discovery):
     def respond(self, signed: bytes) -> bytes:
         self._check_takes_part()
         claim = read(signed)
-        number = self._number_of(claim.peer_nonce)  # first, because it is cheap and anyone may call this
+        number = self._verified_number(claim.peer_nonce)  # first, because it is cheap and anyone may call this
         requester = self._signer(signed, Side.REQUESTER)
         self._links.check_may_be_dialed(requester, claim.incarnation)
         if number <= self._heard.get(requester, -1):
             raise SignedAddressRejected("there is a newer signed address of this member; request another challenge")
         self._heard[requester] = number
-        self._links.is_at(requester, claim.cluster_address)
-        return self._sign(Side.RESPONDER, claim.nonce, others=self._links.heard_addresses(requester))
+        self._links.is_at(requester, claim.cluster_address)  # stores the address, and dials it
+        return self._sign(Side.RESPONDER, peer_nonce=claim.nonce, others=self._links.heard_addresses(requester))
 
     # -- the requester --
 
@@ -122,7 +128,7 @@ class Discovery(replica.Discovery):
         if len(challenge) != _NUMBER_BYTES + _MAC_BYTES:
             raise SignedAddressRejected("the response is not a challenge")  # nothing else is ever signed
         nonce = self._runtime.random_bytes(_NONCE_BYTES)
-        return self._sign(Side.REQUESTER, challenge, nonce=nonce), nonce
+        return self._sign(Side.REQUESTER, peer_nonce=challenge, nonce=nonce), nonce
 
     @override
     def accept_response(self, signed: bytes, nonce: bytes) -> None:
@@ -157,14 +163,14 @@ class Discovery(replica.Discovery):
     ) -> bytes:
         identity = self._identity()
         claim = SignedAddress(
-            SIGNED_ADDRESS_VERSION,
-            side,
-            identity.cluster_id,
-            identity.certificate_pem,
-            identity.incarnation,
-            self._address(),
-            peer_nonce,
-            nonce,
-            others,
+            version=SIGNED_ADDRESS_VERSION,
+            side=side,
+            cluster_id=identity.cluster_id,
+            certificate_pem=identity.certificate_pem,
+            incarnation=identity.incarnation,
+            cluster_address=self._address(),
+            peer_nonce=peer_nonce,
+            nonce=nonce,
+            others=others,
         )
         return encode_signed(claim, identity.private_key_pem)

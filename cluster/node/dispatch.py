@@ -1,7 +1,12 @@
 """Connects a node's parts with its peers: dispatches received frames, and chooses the connection for those it sends.
 
-The member records say where to dial each peer, which data directory to expect, and which nodes were removed. These records
-can be outdated, which leads to five rules:
+A node dials two connections to each peer: a *control* channel for heartbeats, votes and announcements, and a *bulk* channel
+for entries, forwarded requests and snapshots. An *announcement* is a node's report about itself. The *roster*
+(`membership/roster.py`) has the members with their latest announcements. It also tells which ones must be refused: an
+*outdated* member runs an older protocol than the cluster, and an *older copy* has returned with an old data directory.
+
+The member records say where to dial each peer, which data directory to expect (its *incarnation*), and which nodes were
+removed. These records can lag behind the cluster, which leads to five rules:
 
 * A peer without a record, but with a certificate that proves its admission, may connect. Only its Raft messages are accepted,
   and chunks of a snapshot that this node has requested: "servers process incoming RPC requests without consulting their
@@ -109,7 +114,7 @@ class Links(Receiver):
         self._clocks = clocks
         self._announcement = announcement
         self._clock = clock
-        self._rejected: set[int] = set()
+        self._rejected: set[int] = set()  # the removed members that the transport has been told to reject
         self._incarnations: dict[int, bytes] = {}  # of the peers that have connected while the state is lost
         # For each peer to which this node has no control connection: sends on a connection that the peer has opened.
         self._back: dict[int, Reply] = {}
@@ -184,7 +189,7 @@ class Links(Receiver):
         return not all(self._transport.is_connected(voter, Channel.CONTROL) for voter in voters)
 
     def check_may_be_dialed(self, peer: int, incarnation: bytes) -> None:
-        """Check that a found node is a peer of this node.
+        """Check that the node which has signed an address is a peer of this node.
 
         Raises:
             SignedAddressRejected: it is not.
@@ -236,7 +241,7 @@ class Links(Receiver):
             return
         if isinstance(frame, Announce) and self._driver.applied.has_lost_state:
             self._assume_member(peer, frame)
-        is_member = self._roster.heard(peer, self._clock())
+        is_member = self._roster.heard(peer, self._clock())  # This also records the time of the contact.
         if isinstance(frame, Messages):
             self._driver.receive(peer, frame.messages)
             if not self._transport.is_connected(peer, Channel.CONTROL):
@@ -249,7 +254,7 @@ class Links(Receiver):
             self._dispatch(peer, frame, reply)
 
     def _assume_member(self, peer: int, announce: Announce) -> None:
-        """Add a peer to the roster. The core does not learn of it, so it counts in no quorum."""
+        """Add a peer to the roster while the state is lost. Raft does not learn of the peer, so it counts in no quorum."""
         record = self._roster.record
         if record.member(peer) is None and peer in self._incarnations:
             member = Member(
@@ -289,17 +294,17 @@ class Links(Receiver):
             self._back.pop(peer, None)
             self._transport.reject(peer, Rejection.OLDER_COPY, OLDER_COPY_TEXT)
         elif self._roster.is_outdated(peer):
-            self._refuse_outdated(peer, announce, is_known=was_outdated)
+            self._refuse_outdated(peer, announce, is_logged=was_outdated)
         elif self._roster.address_of(member) != before:
             self._dial_members()
 
-    def _refuse_outdated(self, peer: int, announce: Announce, *, is_known: bool) -> None:
+    def _refuse_outdated(self, peer: int, announce: Announce, *, is_logged: bool) -> None:
         if announce.protocol < PROTOCOL_MIN:
             # A rejection would halt the peer. So it is only ignored: it may belong to an older majority that still serves.
-            if not is_known:
+            if not is_logged:
                 log.error(TOO_OLD, extra={"node_id": announce.node_id, "version": announce.version})
             return
-        if not is_known:
+        if not is_logged:
             log.error("refusing a member with an older version than the cluster", extra={"node_id": announce.node_id})
         # The peer halts on `OLDER_COPY`, and reports the text as its fault: see `peer_rejected`.
         self._transport.reject(peer, Rejection.OLDER_COPY, OUTDATED_TEXT)
@@ -357,6 +362,7 @@ class Links(Receiver):
     async def call_leader(self, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
         """Call a service of the leader; raises as `replica.Peers.call_leader`."""
         leader = self._driver.leader
+        # The id is 0 while no leader is known.
         if leader in {0, self._raft_id} or self._roster.is_outdated(leader):
             raise NotLeader("no other node is known to lead")
         return await self._rpcs.call(leader, self._driver.term, service, body, timeout_seconds=timeout_seconds)
@@ -364,7 +370,8 @@ class Links(Receiver):
     async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
         """Call a member; raises as `replica.Peers.call_member`."""
         member = self._driver.record.named(node_id)
-        peer = self._roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
+        # `leader` only sets `Peer.is_leader`, which does not matter here.
+        peer = self._roster.peer(member.raft_id, leader=0, now=self._clock()) if member is not None else None
         if (
             peer is None
             or peer.raft_id == self._raft_id
@@ -384,13 +391,14 @@ class Links(Receiver):
         if handler is None or member is None:
             return None
         leads = driver.node_state is NodeState.LEADER and frame.term == driver.term
-        if frame.service not in (Service.MEMBER, Service.STATE) and not leads:
+        needs_leader = frame.service not in (Service.MEMBER, Service.STATE)
+        if needs_leader and not leads:
             return None
         return lambda body: handler(body, member.node_id)
 
     def _chunk_requested(self, peer: int, frame: ChunkRequest, reply: Reply) -> None:
         def respond(chunk: ChunkReply) -> None:
-            if not chunk.chunk:
+            if not chunk.chunk:  # The requested snapshot does not exist, or no longer.
                 self._driver.snapshot_failed(peer)  # another snapshot will be offered to it
             reply(chunk)
 

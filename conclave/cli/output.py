@@ -1,5 +1,7 @@
 """Output of responses: as a table, JSON or YAML, or a single field.
 
+As in Vault's client, a `Secret` is any response of the API. A *document* is output in JSON or YAML.
+
 The server's warnings go to stderr, unless a document contains them. A single field is printed without a newline if
 stdout is not a terminal, so that it can be piped.
 """
@@ -17,6 +19,7 @@ from conclave.formats.durations import format_short
 from conclave.formats.text import shortened
 lazy from conclave.formats.documents.yaml_text import yaml_document
 
+# These two map a name for -field to its key in a response's `auth` or `wrap_info`.
 _TOKEN_FIELDS: Final = {
     "token": "client_token",
     "token_accessor": "accessor",
@@ -35,7 +38,7 @@ _WRAPPING_FIELDS: Final = {
     "wrapped_accessor": "wrapped_accessor",
 }
 _READS: Final = ("read", "list", "scan", "kv get", "kv list", "kv scan", "kv metadata get")
-"""As in OpenBao, these commands succeed with a wrapping token, which scripts then unwrap."""
+"""As in OpenBao, these commands succeed even if their request waits for an approval. Scripts then unwrap its token."""
 
 
 def show_document(call: Call, value: Any) -> bool:
@@ -75,7 +78,8 @@ def show_field(call: Call, value: Any, *, missing: str, names: Iterable[str] = (
     """Print a single value.
 
     Raises:
-        CommandError: it does not exist; the message is `missing`, with the nearest of `names`.
+        CommandError: the value is None. The message is `missing`; its advice names the existing fields, `names`, or the
+            one that is nearest to -field.
     """
     if value is None:
         known = sorted(names) if call.wants_advice else []
@@ -182,6 +186,8 @@ def show_names(call: Call, secret: Secret | None, path: str) -> int:
     if secret is not None and secret.wrap_info is not None:
         return show_secret(call, secret)
     if not names:
+        # For an empty listing, a table shows the server's warnings, or else fails with a message. A document is `{}`, and
+        # the command fails without a message.
         if call.format == "table" and secret is not None and secret.warnings:
             return show_secret(call, secret)
         if call.format == "table":
@@ -191,7 +197,10 @@ def show_names(call: Call, secret: Secret | None, path: str) -> int:
     assert secret is not None, "an empty response has no names"
     info = secret.data.get("key_info") if call.flags.boolean("detailed") else None
     if not show_document(call, secret.document() if info else names):
-        call.out(_details(names, info) if isinstance(info, dict) else "\n".join(["Keys", "----", *map(str, names)]))
+        if isinstance(info, dict):
+            call.out(_details(names, info))
+        else:
+            call.out("\n".join(["Keys", "----", *map(str, names)]))
         show_warnings(call, secret.warnings)
     return EXIT_OK
 
@@ -235,9 +244,9 @@ def _has_content(secret: Secret) -> bool:
 
 
 def show_held(call: Call, declared: Command, held: Held) -> int:
-    """Print the wrapping token of a request in place of a command's result.
+    """Print the wrapping token of a request that waits for an approval, in place of the command's result.
 
-    A change has not happened, so its command fails, unless the script has asked for a wrapping token.
+    The request has not run. So a command that would change something fails, unless it has asked for a wrapping token.
     """
     call.warn(f"{held}\nThen `conclave unwrap WRAPPING_TOKEN` runs it. With -wait-for-approval, a command waits.")
     if call.flags.text("format").lower() in ("raw", "pretty", *declared.own_formats):

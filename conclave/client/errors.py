@@ -15,12 +15,12 @@ EXIT_SERVER: Final = 2
 EXIT_UNKNOWN_COMMAND: Final = 127
 EXIT_INTERRUPTED: Final = 130
 NEEDS_APPROVAL: Final = "this request needs an approval"
-"""The server's words, in a denial and in the warning of a held request."""
+"""The server's words, in a denial and in the warning of a request that waits for an approval (`Held`)."""
 NO_NAMESPACE: Final = "namespace not found"
 
 
 class Attempt(NamedTuple):
-    """A request that has failed, for advice."""
+    """A request that has failed. The advice that follows its error message is derived from it."""
 
     settings: Settings
     method: str
@@ -50,7 +50,8 @@ class Rejected(ServerError):
 
     Attributes:
         messages: the server's own error messages; `cause` has them in one line.
-        received_status: differs from `status` only for `Intercepted`.
+        status: the HTTP status by which callers judge the error.
+        received_status: the one in the response; it differs from `status` only for `Intercepted`.
     """
 
     def __init__(self, text: str, status: int, messages: Sequence[str] = ()) -> None:
@@ -69,12 +70,16 @@ class Missing(Rejected):
 
 
 class Intercepted(Rejected):
-    """A proxy has responded in the server's place. That is an outage, so a status below 500 counts as 502."""
+    """A proxy seems to have responded in the server's place. That is an outage, so a status below 502 counts as 502.
+
+    Attributes:
+        document: the body, if a plugin of Vault could have sent it instead of a proxy; otherwise None.
+    """
 
     def __init__(self, cause: str, received_status: int, document: dict[str, Any] | None = None) -> None:
         super().__init__(cause, max(received_status, 502), [cause])
         self.received_status = received_status
-        self.document = document  # The body, if a plugin of Vault could have sent it.
+        self.document = document
 
 
 class Unreachable(ServerError):
@@ -96,7 +101,12 @@ class NoResponse(Unreachable):
 
 
 class Held(CommandError):
-    """The server has stored the request for approval instead of running it; `response` has its wrapping token."""
+    """The server has stored the request for approval instead of running it.
+
+    Attributes:
+        response: has the request's wrapping token, which runs the request when it is unwrapped after the approval.
+        is_from_conclave: whether the response has the warning `NEEDS_APPROVAL`, by which Conclave marks such a request.
+    """
 
     exit_code = EXIT_SERVER
 

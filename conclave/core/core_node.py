@@ -11,17 +11,26 @@ from conclave.storage.state.transaction import Transaction
 
 
 class CoreNode(LocalNode, Protocol):
-    """This node. Its `keys` are None while it is sealed, and a new object after each unseal."""
+    """This node.
+
+    Attributes:
+        keys: None while the node is sealed, and a new object after each unseal.
+        committed_keyring: the source of the keys for cookies and audit chains. The keyring in `keys` does not suit them,
+            because a rotation may have only proposed it.
+    """
 
     keys: Keys | None
     committed_keyring: Keyring | None
     slow_log: SlowLog
 
     def serving_keys(self) -> Keys:
-        """Return the keys, if this node can serve; raises like `reading`."""
+        """Return the keys, if this node can serve; raises like `LocalNode.reading`."""
 
     def view(self, keys: Keys, transaction: Transaction) -> StateView:
         """Return the state within a transaction, at the current time."""
 
     def notice_stall(self) -> None:
-        """Hold the writes of a primary whose process was paused (`node/role_gate.py`); each write calls this first."""
+        """Hold the writes of a primary cluster if this process was paused; each write calls this first.
+
+        A secondary may have been promoted during the pause. `core/node/role_gate.py` checks that.
+        """

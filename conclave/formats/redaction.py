@@ -11,6 +11,8 @@ Messages often quote external systems and libraries, so credentials are recognis
 removed. A bare password has no form: callers still must not put one into a message. Pure, and linear in the length of
 the text.
 
+A *login* is the user and the password in an address, before its `@`.
+
 Sources: RFC 3986, section 3.2.1; the connection strings of libpq and of Go's MySQL driver; RFC 6750.
 """
 
@@ -130,7 +132,10 @@ def redacted(text: str) -> str:
 
 
 def shown_address(address: str) -> str:
-    """Return an address for a message, without login and query. Its end is known, so the login may have any characters."""
+    """Return an address for a message, without login and query.
+
+    Unlike `redacted`, this gets the address alone. So all before its last `@` counts as the login, whatever the characters.
+    """
     scheme, separator, rest = address.partition("://")
     if not separator:
         scheme = ""
@@ -142,7 +147,11 @@ def shown_address(address: str) -> str:
 
 
 def _remainder(login: str) -> str:
-    """Return a mark for a removed login with a slash, because it may have been a host and a path."""
+    """Return the text that replaces a login: normally none.
+
+    A login with a slash may really have been a host and a path. It leaves a mark, so that the rest does not look like the
+    whole address.
+    """
     return f"{HIDDEN}@" if "/" in login else ""
 
 
@@ -178,15 +187,19 @@ def _without_login(text: str) -> str:
 
 def _without_dsn_logins(text: str) -> str:
     """Hide `user:password` before a host, where there is no scheme."""
+    # Each piece ends before the `@` of a DSN, so it may end with a login: "cannot open app:secret".
     *pieces, last = _DSN_HOST.split(text)
     for index, piece in enumerate(pieces):
         if piece.endswith((HIDDEN, _PLACEHOLDER)):
             continue
-        user = _DSN_USER.search(piece, piece.rfind(" ") + 1)
-        if user is None:  # the password may have spaces
+        user = _DSN_USER.search(piece, piece.rfind(" ") + 1)  # in the last word
+        if user is None:  # The password may have spaces, so take the last `user:` near the end.
             candidates = list(_DSN_USER.finditer(piece, max(0, len(piece) - 64)))
             user = candidates[-1] if candidates else None
-        if user is not None and not piece.startswith("//", user.end() - 1):
+        if user is None:
+            continue
+        is_scheme = piece.startswith("//", user.end() - 1)  # as in `https://`; `_without_login` handles those addresses
+        if not is_scheme:
             pieces[index] = piece[: user.start()] + HIDDEN
     return "@".join([*pieces, last])
 

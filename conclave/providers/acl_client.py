@@ -1,5 +1,8 @@
 """The ACL APIs of Consul and Nomad, which share their conventions: a token in a header, errors as plain text, a bootstrap.
 
+The engines `consul` and `nomad` create and delete tokens through this client. A *bootstrap* starts the ACL system of a new
+server, and yields its first *management token*, which may do everything.
+
 Rules it enforces:
 
 * The node's environment (`CONSUL_HTTP_TOKEN`, `NOMAD_ADDR` …), files and sockets are never used.
@@ -81,7 +84,7 @@ def checked_access(access: Access) -> Access:
 def storable_access(ctx: MountContext, access: Access, stored: Access | None) -> Access:
     """Like `checked_access`, but unusable certificates only give a warning, because Vault stores them, too.
 
-    They never replace usable ones, which the revocation of leases needs.
+    But if the `stored` settings have usable certificates, unusable ones are rejected: revoking leases needs the usable ones.
     """
     plain = checked_access(Access(access.url, access.token))
     try:
@@ -131,6 +134,7 @@ class AclClient:
         """
         sent_token = token or self._token
         headers = {self._header: sent_token} if sent_token else {}
+        # A PUT creates a token, except at `destroy/`, where it deletes one.
         reply = await with_default_retries(
             lambda: self._http.call(method, f"/v1/acl/{path}", value, headers=headers),
             is_idempotent=method != "PUT" or path.startswith("destroy/"),
@@ -149,9 +153,12 @@ class AclClient:
         return f"Unexpected response code: {reply.status} ({printable(text[:REASON_CHARACTERS_MAX].strip())})"
 
     def check_revocation(self, reply: Reply, secret: str = "") -> None:
-        """Raise the error for a failed call of a revocation; during an outage, other revocations wait."""
-        if not reply.is_success:
-            raise (Unavailable if reply.status >= 500 else InvalidRequest)(self.complaint(reply, secret))
+        """Raise the error for a failed call of a revocation. `Unavailable` makes other revocations wait, too."""
+        if reply.is_success:
+            return
+        if reply.status >= 500:
+            raise Unavailable(self.complaint(reply, secret))
+        raise InvalidRequest(self.complaint(reply, secret))
 
     async def aclose(self) -> None:
         """Close the connections."""
@@ -169,10 +176,11 @@ def _is_outage(reply: Reply) -> bool:
 
 
 async def bootstrap(ctx: MountContext, header: str, access: Access) -> str:
-    """Start the ACL system of a new server, and return its management token. Delete `BOOTSTRAP_PATH` when it is stored.
+    """Start the ACL system of a new server, and return its management token.
 
-    A server gives that token out only once. So it is chosen here and stored first, and a repeated request recovers it.
-    Consul before 1.15 chooses its own.
+    A server gives that token out only once, and the response may get lost. So the token is chosen here, and first stored at
+    `BOOTSTRAP_PATH`, where a repeated request finds it. The caller deletes that record when it stores the token. Consul
+    before 1.15 chooses its own token.
 
     Raises:
         InvalidRequest: the server refuses.
@@ -191,6 +199,7 @@ async def bootstrap(ctx: MountContext, header: str, access: Access) -> str:
         reply = await client.call("PUT", "bootstrap", {"BootstrapSecret": secret})
         if reply.is_success:
             return reply.read(_Secret).SecretID
+        # The server may refuse because an earlier request has succeeded. It then knows the chosen token.
         lookup = await client.call("GET", "token/self", token=secret)
         if lookup.is_success and secret.encode() in lookup.body:
             return secret

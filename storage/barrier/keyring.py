@@ -1,11 +1,15 @@
 """The keys of the barrier: one data key for each key term, and the name key; wrapped by the root key.
 
+The *barrier* encrypts every record, and hashes its name. A *key term* is the number of one of its data keys; it has nothing
+to do with a Raft term.
+
 Three layers, as in Vault: Shamir shares restore the unseal key, which unwraps the root key, which unwraps the keyring,
 whose newest term encrypts records. Rotation adds a term and keeps the old ones, for earlier records and for backups.
 The name key never rotates: it decides where every record lies.
 
 A new key term alone does not lock out somebody who has an old keyring, because the old terms stay valid. So a new root key,
-the revocation of a secondary and a promotion that claims the archive also start an *epoch*, with a random key of its own.
+the revocation of a DR secondary, and a promotion that takes over the backup archive also start an *epoch*. It has a random
+key of its own, from which the keys for cookies and audit chains are derived.
 `operator rotate -all` starts a *full* epoch. All records are then encrypted again, and afterwards the earlier key terms
 *end*: they open only backups. See docs/internals/adr/0047-key-epochs.md.
 
@@ -47,14 +51,15 @@ class DataKey(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Epoch(msgspec.Struct, frozen=True, array_like=True):
-    """The time from a rotation that shuts out the holders of earlier keyrings.
+    """The period that starts with a rotation which shuts out anybody who has an earlier keyring.
 
     Attributes:
         key: 32 bytes, from which other keys are derived.
         term: its first key term.
         install_time_ns: as in `DataKey`.
         is_full: whether all older keys are to be replaced.
-        date_ns: no backup of a later date has earlier keys; 0 if another cluster may still be making some.
+        date_ns: the date after which no backup has the keys of earlier epochs. It is 0 if there is no such date, because a
+            former primary may still be making backups with those keys.
         wall_ns: its start by the wall clock, which also dates audit records.
     """
 
@@ -99,7 +104,7 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
 
         Args:
             now_ns: see `DataKey`.
-            after: the new key term is higher than this one, too.
+            after: a key term of another keyring, which the new key term must also exceed.
         """
         active = max(self.active, after) + 1
         terms = {**self.terms, active: DataKey(os.urandom(KEY_BYTES), now_ns)}
@@ -152,6 +157,7 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         """Return a version byte and a msgpack array. The keys are in clear: wrap the result at once."""
         in_order = msgspec.structs.replace(self, terms=dict(sorted(self.terms.items())))
         fields = msgspec.structs.astuple(in_order)
+        # Without epochs, the array ends after `name_key`. `decode` gives the other fields their defaults.
         return bytes([VERSION]) + msgspec.msgpack.encode(fields if self.epochs else fields[:3])
 
     @staticmethod

@@ -1,5 +1,7 @@
 """Gzip without compression: one header, stored blocks, one trailer. Any changed byte is detected.
 
+A *stored* block has its content as it is. The trailer has the CRC-32 and the length of all content.
+
 The standard library's decompressor overlooks some corruption: it ignores the time in the header, and the padding bits in the
 first byte of each block. Here, every byte is either content, which the checksum covers, or must have a fixed value.
 
@@ -15,8 +17,10 @@ from conclave.storage.errors import Corrupt
 HEADER: Final = bytes.fromhex("1f8b0800000000000403")
 """The header: deflate, no name, no time, fastest compression, Unix."""
 BLOCK_BYTES_MAX: Final = 0xFFFF
-_BLOCK: Final = struct.Struct("<BHH")
-_TRAILER: Final = struct.Struct("<II")
+_BLOCK: Final = struct.Struct(
+    "<BHH"
+)  # a block's head: `_MORE` or `_LAST`, its size, and the size with all bits inverted
+_TRAILER: Final = struct.Struct("<II")  # the content's CRC-32, and the lowest 32 bits of its size
 _MORE = 0
 _LAST = 1
 _SIZE_MASK: Final = 0xFFFF_FFFF
@@ -27,7 +31,7 @@ class Packer:
     """Writes such a file, piece by piece."""
 
     def __init__(self) -> None:
-        self._header = HEADER  # until it is out
+        self._header = HEADER  # empty once `pack` has returned it
         self._sum = self._size = 0
 
     def pack(self, piece: bytes) -> bytes:
@@ -61,17 +65,19 @@ class Unpacker:
         """Read from `source`, positioned at the start of the file; it need not be seekable."""
         self._source = source
         self._sum = self._size = 0
-        self._left = 0  # of the block
-        self._has_begun = self._is_last = self._is_ended = False
+        self._left = 0  # unread bytes of the current block
+        self._has_begun = False  # The header has been read.
+        self._is_last = False  # The current block is the last one.
+        self._is_ended = False  # The trailer has been reached.
 
     def read(self, count: int) -> bytes:
         """Return up to `count` bytes of content, fewer only at the end.
 
         Raises:
-            Corrupt: the file is corrupt, truncated, or not of this form. Clients know the messages.
+            Corrupt: the file is corrupt, truncated, or not of this form. Clients rely on the wording of the messages.
         """
         parts = []
-        while count and self._in_block():
+        while count and self._advance():
             piece = self._exactly(min(count, self._left))
             self._sum = zlib.crc32(piece, self._sum)
             self._size += len(piece)
@@ -80,7 +86,7 @@ class Unpacker:
             parts.append(piece)
         return b"".join(parts)
 
-    def _in_block(self) -> bool:
+    def _advance(self) -> bool:
         """Advance to the next content; return False at the end."""
         if not self._has_begun:
             self._begin()

@@ -2,13 +2,16 @@
 
     manifest | records | records | … | end            each chunk: u8 kind | CRC-32C (4, big endian) | msgpack array
 
+The sender has a `Stream`, and the receiver an `Installation`. The receiver requests each chunk with its *progress*, which
+tells how much it has installed.
+
 Rules it enforces:
 
 * A chunk's CRC-32C is seeded with the chunk's number, which detects corrupt, repeated and misplaced chunks. A chain of
   SHA-256 digests over all bodies, compared at the end, detects missing chunks and chunks of another snapshot. Both find
   accidents only; against attacks, the records are encrypted and the transport is authenticated.
 * Records are in strictly ascending order of their keys. The installation checks this, because it appends them.
-* A state whose records are out of order, or fewer or more than its table says, raises `Corrupt` before the end is sent.
+* If the sender reads records out of order, or fewer or more than its state's count, it raises `Corrupt` before the end.
 * `Stream` has no position. The receiver sends its `progress`, and the same progress always gives the same chunk. A progress
   that does not belong to this stream is rejected, so that the receiver restarts instead of building an invalid state.
 * `Installation` stores the progress in the same transaction as its records, and continues there after a crash. The records
@@ -124,7 +127,9 @@ class Stream:
         self.manifest = Manifest(snapshot_id, reader.applied, reader.count)
         self._reader = reader
         self._check = check
-        self._digests = {Position().digest}  # after each chunk that was ever cut: 32 bytes for 256 KiB
+        # The digests of all positions that this stream has reached, by which it recognises a progress as its own. Each takes
+        # 32 bytes, for a chunk of 256 KiB.
+        self._digests = {Position().digest}
 
     def chunk(self, progress: bytes) -> bytes:
         """Return the next chunk for a receiver.
@@ -139,7 +144,8 @@ class Stream:
         position = _position(progress)
         if position.digest not in self._digests:
             raise SnapshotMismatch("the received chunks are not the beginning of this snapshot")
-        return self._cut(position)[0]
+        chunk, _ = self._cut(position)
+        return chunk
 
     def chunks(self) -> Iterator[bytes]:
         """Iterate over all chunks, from the manifest to the end. Each iteration gives the same bytes."""
@@ -156,18 +162,25 @@ class Stream:
         if position.sequence == 0:
             kind = ChunkKind.MANIFEST
             body = _encode(self.manifest)
-        elif pairs := first_records(self._reader.pairs(position.after), position.after, CHUNK_BYTES, CHUNK_BYTES)[0]:
+        elif pairs := self._records_after(position.after):
             kind = ChunkKind.RECORDS
             body = _encode(pairs)
         else:
             check_count(self._reader, position.count)
             kind = ChunkKind.END
             body = _encode(End(position.digest))
-        behind = _moved(position, body, pairs)
-        if pairs and behind.digest not in self._digests:  # With a known digest, the same bytes have passed before.
+        next_position = _moved(position, body, pairs)
+        was_checked = next_position.digest in self._digests  # The same bytes were cut before.
+        if pairs and not was_checked:
             self._check(pairs)
-        self._digests.add(behind.digest)
-        return _head(kind, position.sequence, body) + body, behind
+        self._digests.add(next_position.digest)
+        return _head(kind, position.sequence, body) + body, next_position
+
+    def _records_after(self, key: bytes) -> Pairs:
+        """Return the records for one chunk; none at the end of the state."""
+        # Only the size limits a chunk: each record has at least one byte, so `count_max` is never reached first.
+        pairs, _ = first_records(self._reader.pairs(key), key, count_max=CHUNK_BYTES, bytes_max=CHUNK_BYTES)
+        return pairs
 
 
 # -- in --
@@ -185,10 +198,12 @@ def advance(progress: Progress, chunk: bytes) -> tuple[Progress, Pairs]:
     """
     position = progress.position
     kind, body = _open_chunk(chunk, position.sequence)
-    if progress.is_complete or (kind is ChunkKind.MANIFEST) != (position.sequence == 0):
+    is_manifest = kind is ChunkKind.MANIFEST
+    is_first = position.sequence == 0
+    if progress.is_complete or is_manifest != is_first:
         raise SnapshotMismatch(f"a snapshot has a misplaced {kind.name} chunk")
     try:
-        if kind is ChunkKind.MANIFEST:
+        if is_manifest:
             return _begin(position, body), []
         if kind is ChunkKind.RECORDS:
             pairs = _decode_pairs(body)
@@ -320,8 +335,9 @@ def _moved(position: Position, body: bytes, pairs: Pairs) -> Position:
 
 
 def _head(kind: ChunkKind, sequence: int, body: bytes) -> bytes:
-    first = bytes((kind,))
-    return first + checksum(body, checksum(sequence.to_bytes(8, "big") + first)).to_bytes(4, "big")
+    kind_byte = bytes((kind,))
+    seed = checksum(sequence.to_bytes(8, "big") + kind_byte)
+    return kind_byte + checksum(body, seed).to_bytes(4, "big")
 
 
 def _open_chunk(chunk: bytes, sequence: int) -> tuple[ChunkKind, bytes]:

@@ -28,7 +28,8 @@ log = logging.getLogger(__name__)
 
 FILE_POLL_SECONDS: Final = 2.0
 QUICK_SECONDS_MAX: Final = 5.0
-"""For reads that another node can repeat: a frozen node holds back all templates for this long."""
+"""The timeout of reads that another node can repeat, if the agent can fail over. Until then, a frozen node delays all
+templates."""
 
 
 class Query(Struct, frozen=True):
@@ -36,10 +37,10 @@ class Query(Struct, frozen=True):
 
     Attributes:
         fields: the body of a write.
-        destination: the file that may hold the certificate already.
-        needs_key: that certificate is only of use with its private key.
-        side_paths: the files of `writeToFile` that get its key or its authorities.
-        needs_authority: it is only of use with its authority.
+        destination: for a certificate, the template's output file. After a restart, the certificate in it may be reused.
+        needs_key: the template uses the private key, so a certificate is reused only if its key is found, too.
+        side_paths: the files to which the template writes the certificate's key or its authorities, with `writeToFile`.
+        needs_authority: like `needs_key`, for the certificate's authority.
     """
 
     kind: Literal["read", "write", "list", "certificate", "file"]
@@ -65,6 +66,7 @@ class Fetcher:
     def __init__(self, upstream: Upstream, settings: TemplateConfig) -> None:
         self._upstream = upstream
         self._settings = settings
+        # A timeout of 0 leaves that of the settings in force.
         self._quick_seconds = QUICK_SECONDS_MAX if isinstance(upstream, Failover) else 0
         self._has_seen_mounts = False
 
@@ -79,7 +81,7 @@ class Fetcher:
                 request, so that a missing secret is watched, too.
 
         Raises:
-            CommandError: there is none.
+            CommandError: the result cannot be fetched.
         """
         now = time.time()
         if query.kind == "file":
@@ -89,6 +91,7 @@ class Fetcher:
             if rendered is not None:
                 return rendered
         path = query.path.partition("?")[0]
+        # The mount tells whether the path needs `data/` or `metadata/`. `Mount()` is an unknown mount, which changes no path.
         mount = Mount() if query.kind == "certificate" else self._mount(path, token)
         if query.kind in ("read", "list"):
             is_list = query.kind == "list"
@@ -125,7 +128,8 @@ class Fetcher:
             target = f"sys/internal/ui/mounts/{path}"
             response = self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds)
         except CommandError as error:
-            # A proxy may block this path for good. But if a look-up has worked before, the proxy's error is an outage.
+            # An outage raises, but a lasting rejection does not. An error from a proxy can be either: the proxy may always
+            # block this path. It counts as an outage if a look-up has worked before.
             is_hidden = is_unrouted(error) and not self._has_seen_mounts
             if not (is_final(error) or is_hidden):
                 raise

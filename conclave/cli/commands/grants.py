@@ -1,4 +1,8 @@
-"""Grants, and the members of groups. They need `sys/access`, which Vault and OpenBao do not have."""
+"""The commands for grants, and for the members of groups. They need `sys/access`, which Vault and OpenBao do not have.
+
+A *grant* gives somebody one level of access at one path, beside their policies. Every command that changes something goes
+through `_change`, which can first show the effect in a dry run, and ask for a confirmation.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -11,8 +15,8 @@ from conclave.client.errors import EXIT_OK, UsageError
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import printable
 
-_GRANTS: Final = ("path", "name", "kind", "login", "level", "approval", "expire_time", "granted_by", "remark")
-_CHANGES: Final = ("who", "path", "gains", "loses", "except")
+_GRANT_COLUMNS: Final = ("path", "name", "kind", "login", "level", "approval", "expire_time", "granted_by", "remark")
+_CHANGE_COLUMNS: Final = ("who", "path", "gains", "loses", "except")
 _ASKING: Final = (YES, Flag("dry-run", "Only show what would change.", Kind.BOOLEAN), FORMAT)
 _GROUP: Final = Flag("group", "A group, instead of NAME.", needs_value=True)
 _PROVIDER: Final = Flag(
@@ -41,7 +45,7 @@ def grant(call: Call) -> int:
     $ conclave access grant -group=payments read secret/shop/prod/ -approval=leads
     $ conclave access grant shop use database/roles/orders
     """
-    fields = _subject(call, 2) | {"level": call.arguments[-2]}
+    fields = _subject(call, count_after_name=2) | {"level": call.arguments[-2]}
     if approval := call.flags.text("approval"):
         fields["approval"] = approval
     if call.flags.is_given("ttl"):
@@ -58,7 +62,7 @@ def remove(call: Call) -> int:
     $ conclave access remove alice secret/shop/
     $ conclave access remove -group=payments secret/shop/prod/
     """
-    return _change(call, "remove", _subject(call, 1))
+    return _change(call, "remove", _subject(call, count_after_name=1))
 
 
 @command("access grants [options] [PATH]", LIST_FORMAT, arguments=(0, 1), own_formats=("csv",), has_trailing_flags=True)
@@ -70,8 +74,10 @@ def list_grants(call: Call) -> int:
     with doing("Error listing grants"):
         answer = ask(call, "GET", "sys/access/grants", {"path": call.argument(0)})
     rows = answer["grants"]
-    if not show_answer(call, answer, (*_GRANTS, "policy"), rows):
-        call.out(_table(_GRANTS, rows) or "No grants were found. `conclave access who` also covers other policies.")
+    if not show_answer(call, answer, (*_GRANT_COLUMNS, "policy"), rows):
+        call.out(
+            _table(_GRANT_COLUMNS, rows) or "No grants were found. `conclave access who` also covers other policies."
+        )
     return EXIT_OK
 
 
@@ -92,11 +98,12 @@ def add_member(call: Call) -> int:
     $ conclave group add-member -create -provider=oidc payments team-payments
     """
     fields = _member(call) | {"create": call.flags.boolean("create")}
-    return _change(call, "add-member", fields, _has_notes_or_gaps)
+    return _change(call, "add-member", fields, asks=_has_notes_or_gaps)
 
 
 def _has_notes_or_gaps(answer: dict[str, Any]) -> bool:
-    # "incomplete" has all sentences of "caveats". Each further sentence is a gap: something that the server could not check.
+    # "caveats" names the limits that every such answer has. "incomplete" has those sentences, and one more for each gap:
+    # something that the server could not check.
     has_gaps = answer["incomplete"] != answer["caveats"]
     return bool(answer["notes"] or has_gaps)
 
@@ -109,15 +116,19 @@ def remove_member(call: Call) -> int:
 
     $ conclave group remove-member payments alice
     """
-    return _change(call, "remove-member", _member(call), lambda answer: any(it["gains"] for it in answer["changes"]))
+    return _change(call, "remove-member", _member(call), asks=_has_gains)
 
 
-def _subject(call: Call, others: int) -> dict[str, Any]:
-    """Return the name and the path. `others` counts the arguments after NAME."""
+def _has_gains(answer: dict[str, Any]) -> bool:
+    return any(row["gains"] for row in answer["changes"])
+
+
+def _subject(call: Call, *, count_after_name: int) -> dict[str, Any]:
+    """Return the request's fields for PATH, and for NAME or the flag -group, which replaces that argument."""
     group = call.flags.text("group")
-    expected = others if group else others + 1
+    expected = count_after_name if group else count_after_name + 1
     if len(call.arguments) != expected:
-        following = "LEVEL and PATH" if others > 1 else "PATH"
+        following = "LEVEL and PATH" if count_after_name > 1 else "PATH"
         raise UsageError(f"Expected NAME or -group, and then {following}.")
     return {"path": call.arguments[-1], **({"group": group} if group else {"name": call.argument(0)})}
 
@@ -151,9 +162,9 @@ def _change(call: Call, verb: str, fields: dict[str, Any], asks: Callable[[dict[
 def _details(answer: dict[str, Any]) -> list[str]:
     rows = answer["changes"]
     for row in rows:
-        if more := row["count"] - len(row["who"]):
+        if more := row["count"] - len(row["who"]):  # The server may name only some of those whom it counts.
             row["who"].append(f"and {more} more")
-    lines = _table(_CHANGES, rows).splitlines()
+    lines = _table(_CHANGE_COLUMNS, rows).splitlines()
     if rows:
         lines.append("")
     return [*lines, *remarks(answer), *map(printable, answer["notes"])]

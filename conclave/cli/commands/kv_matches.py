@@ -1,7 +1,8 @@
 """Tells why a kv command finds or changes nothing: a misspelt name, a folder, a version that is gone.
 
 The API reports success even for the deletion of a secret that does not exist. So the command sends *probes*: further requests
-for metadata and listings, never for values. A *target* is the secret, or one of the versions in -versions.
+for metadata and listings, never for values. A *target* is the secret, or one of the versions in -versions. A change *misses*
+a target that does not exist, or is destroyed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,7 +30,9 @@ _NO_MISSES: Final = _Misses((), are_all=False)
 
 @contextmanager
 def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()) -> Iterator[None]:
-    """Report the targets that the change in the `with` block misses. A deletion only warns, because it must be repeatable.
+    """Report the targets that the change in the `with` block misses.
+
+    Only an undeletion that misses all its targets fails. A deletion just warns, because it must be repeatable.
 
     Each probe spends a use of a token with a use limit, and could leave none for the change. So the probes run before the
     change if the token has no limit, and are left out if it has one. Vault and OpenBao do not tell whether there is a limit.
@@ -53,6 +56,7 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
     yield
     if probes_after:
         check_folder(call, place, tolerates_folder=True, is_changed=True)
+        # If the change removes all traces of a secret, a probe cannot tell afterwards whether the secret has existed.
         leaves_metadata = place.is_versioned and family != "metadata"
         if leaves_metadata:
             misses = _find_misses(call, place, family, numbers, is_changed=True)
@@ -69,7 +73,10 @@ def _report(call: Call, family: str, misses: _Misses) -> None:
 
 
 def _find_misses(call: Call, place: KvPath, family: str, numbers: Sequence[str], *, is_changed: bool) -> _Misses:
-    """Probe for the targets that are missed. There are none if the token cannot find out."""
+    """Probe for the targets that the change misses. There are none if the token cannot find out.
+
+    `is_changed` tells whether the change has already run, so that the metadata shows its effect.
+    """
     is_reported = call.wants_advice or family in ("destroy", "undelete")
     if not (place.key and place.is_kv and is_reported):
         return _NO_MISSES
@@ -99,7 +106,7 @@ def _version_problem(
 ) -> str:
     """Return a sentence if the change misses a version, or else "". Warn if the version needs no change."""
     newest = metadata.get("current_version")
-    about = (metadata.get("versions") or {}).get(number.lstrip("0"))
+    about = (metadata.get("versions") or {}).get(number.lstrip("0"))  # The user may have typed "03" for version "3".
     is_pruned = not about and 0 < float(number) < (newest or 0)  # It is older than the newest, and not listed.
     is_gone = about.get("destroyed") if about else is_pruned
     if is_gone and family == "destroy":  # That is what the user wants, so a repetition succeeds.
@@ -121,6 +128,7 @@ def _metadata(probe: Probe, place: KvPath) -> dict[str, Any] | None:
         with suppress(Rejected):
             found = probe.client.read(place.api_path("metadata"))
             return found.data if found else None
+    # The engine has no metadata, or the read was rejected. The listing of the folder can still show the name.
     folder, _, name = place.key.rpartition("/")
     names = _names(probe, place, folder)
     if name in names:
@@ -134,7 +142,7 @@ def _metadata(probe: Probe, place: KvPath) -> dict[str, Any] | None:
 
 
 def missing_advice(place: KvPath, version: int, probe: Probe) -> str:
-    """Return a further line for "No value found"."""
+    """Return a further line for "No value found", or "". `version` is the requested one, or 0 for the newest."""
     with suppress(Rejected):
         if _names(probe, place, place.key) and not version:
             return "\nThis is a folder; `conclave kv list` shows its names."
@@ -144,7 +152,10 @@ def missing_advice(place: KvPath, version: int, probe: Probe) -> str:
 
 
 def _nearest_path(probe: Probe, place: KvPath) -> str:
-    """Suggest a name in the deepest folder of the path that exists."""
+    """Suggest a path that differs in one name, or return "". That name is in the deepest folder of the path that exists.
+
+    For `shop/prdo/db`, the folder `shop/prdo` is empty, but `shop` has `prod/`. So the suggestion is `shop/prod/db`.
+    """
     segments = place.key.split("/")
     with suppress(CommandError):
         for depth in reversed(range(len(segments))):

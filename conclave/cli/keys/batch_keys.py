@@ -1,4 +1,8 @@
-"""What the commands that replace keys say about batch tokens."""
+"""What the commands that replace keys say about batch tokens.
+
+A batch token is not stored, so anybody who has the key that encrypts it can forge one. A replaced key stays valid for batch
+tokens until the real ones have expired, unless the operator revokes them all (`core/seal/batch_keys.py`).
+"""
 
 from typing import Any, Final
 
@@ -7,6 +11,7 @@ from conclave.cli.flags import Flag, Kind
 
 REVOKE: Final = Flag("revoke-batch-tokens", "Revoke all batch tokens, which the old keys could forge.", Kind.BOOLEAN)
 EXPIRY: Final = "old_batch_keys_expire_time"
+"""A response's field: a date, "unknown" until the server has an estimate, or null if no old key is valid."""
 
 
 def revocation(call: Call) -> dict[str, Any]:

@@ -43,12 +43,17 @@ def relation(wanted: Secret, found: Secret | None, now_seconds: float, is_same: 
     if not _has_same_history(wanted, found, marked, now_seconds, is_same):
         return Relation.DIFFERENT
     is_complete = found.current_version == wanted.current_version
+    # A mark shows that the import has yet to write the custom metadata, unless the source's secret has the same mark.
     is_unfinished = marked and not has_same_metadata(wanted, found)
     return Relation.SAME if is_complete and not is_unfinished else Relation.BEGINNING
 
 
 def is_same_data(one: Raw, other: Raw, number: Callable[[str], Any] = str.encode) -> bool:
-    """Compare JSON without regard to white space, escapes and the order of keys; numbers must have the same digits."""
+    """Compare JSON without regard to white space, escapes and the order of keys.
+
+    `number` converts the text of a number for the comparison. The default keeps the digits, so `1.0` differs from `1`. It
+    returns bytes, so that a number equals no string.
+    """
     if one == other:
         return True
     if not one or not other:
@@ -63,6 +68,7 @@ def is_same_when_rounded(one: Raw, other: Raw) -> bool:
 
 
 def has_same_metadata(wanted: Secret, found: Secret) -> bool:
+    """Compare the settings. Those that only Conclave has, such as the owner, count only if the source has set them."""
     source = wanted.metadata or Metadata()
     target = found.metadata or Metadata()
     return source.comparable() == target.comparable() and source.upkeep().items() <= target.upkeep().items()
@@ -91,6 +97,7 @@ def _has_same_history(wanted: Secret, found: Secret, marked: int, now_seconds: f
 
 
 def _matches(source: Version, target: Version | None, marked: int, now_seconds: float, is_same: SameData) -> bool:
+    """Tell whether the target's version can stand for the source's. A deleted or destroyed version has no data."""
     if target is None or not target.data:
         # The source's version may have reached its deletion time since it was read. Then the target need not have its data.
         return not source.data or source.deletion_seconds <= now_seconds

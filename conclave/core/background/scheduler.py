@@ -13,7 +13,8 @@ Each piece of work is a limited step with an entry of its own, so requests are s
 the old one stopped, because the state contains the remaining work. `core/leases/revocation.py` and
 `core/seal/rotation.py` define the steps; this module schedules them. They pause during the restore of a snapshot.
 
-The task sleeps until the next lease expires. It subscribes to committed writes (the *feed*), which wake it for earlier work.
+One task runs all steps, and then sleeps until the next lease expires. It subscribes to the committed writes (the *feed*) in
+some *areas*, which are the top-level directories of the state (`core/state/view.py`). Such a write wakes it for earlier work.
 
 Two rare cases change expiry. If another cluster may have renewed this one's leases, as after a promotion, expired leases with
 secrets in external systems are *spared* for now (`core/leases/spared.py`). And after an operator has accepted a forward jump
@@ -84,13 +85,15 @@ RETRY_SECONDS: Final = 1.0
 """Pause after a step that could not be committed, or has to wait."""
 SKIPPED_MAX: Final = 256
 """Failed items that a cleanup step skips before it pauses; each is tried again in the next round."""
-_TIME_BYTES: Final = slice(16, 24)  # of the key in an ordered table
+_TIME_BYTES: Final = slice(16, 24)
+"""The part of a key in `TABLE_EXPIRY` that holds the lease's expiry, in nanoseconds."""
 
 
 type Work = Callable[[StateView, Keys, int, int], int]
 """Gets the most records to process, and how many failed items to skip; returns the amount of work done, 0 if none is due.
 
 Work that has no way to skip items can return 0 if `skip` is set. After a failure, it then waits until all other work is done.
+The function's name appears in the log of slow work.
 """
 
 
@@ -107,13 +110,17 @@ class _CleanupStep:
 
     If a step fails, because a record does not open or a change is too large, the rest of the work must continue. After a
     failure the steps become smaller; a single failing record is skipped until all others are done.
+
+    For example, the first of 8 records is corrupt. Steps of size 8, 4, 2 and 1 fail, and `skip` becomes 1. The next steps
+    start at the second record, and double in size. When no work of any kind is left, `Background.step` raises the error.
+    The corrupt record is tried again after a pause.
     """
 
     def __init__(self, work: Work, size: int) -> None:
         self.work = work
         self._size_max = self.size = size
         self.skip = 0
-        self.has_given_up = False  # until the others are done
+        self.has_given_up = False  # If set, this work rests until all other kinds of work are done.
         self.failure: StorageError | None = None  # the error of a skipped item since the last pause
 
     def succeeded(self) -> None:
@@ -144,7 +151,8 @@ class Background:
     """The background work of one node.
 
     Args:
-        spared_until_ns: returns the time up to which issued leases may have renewals that this cluster lacks; normally 0.
+        spared_until_ns: normally returns 0. Otherwise, another cluster may have renewed the leases that were issued up to
+            the returned time, so these are spared.
     """
 
     def __init__(self, node: CoreNode, spared_until_ns: Callable[[], float]) -> None:
@@ -196,18 +204,20 @@ class Background:
         tokens = area_id(keys.barrier, AREA_TOKENS)
         quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
         cluster = area_id(keys.barrier, AREA_CLUSTER)
+        # The feed reports hashed keys. In these three areas, only a change of one record brings work.
         self._waking_keys = (
-            keys.barrier.child_key(cluster, ACCEPTED.encode()),
-            keys.barrier.child_key(tokens, REVOKED_PREFIXES.encode()),
-            keys.barrier.child_key(quotas, RULES.encode()),
+            keys.barrier.child_key(cluster, ACCEPTED.encode()),  # An operator has accepted a jump of the wall clock.
+            keys.barrier.child_key(tokens, REVOKED_PREFIXES.encode()),  # All leases below a path were revoked.
+            keys.barrier.child_key(quotas, RULES.encode()),  # The lease-count quotas have changed.
         )
         for prefix, changed in (
             (area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
             (area_id(keys.barrier, AREA_PENDING_DELETIONS), self._something_to_clear),
-            (area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
-            (area_id(keys.barrier, AREA_JOBS), self._something_to_clear),  # of a mount's first or last
-            (keys.barrier.descend(tokens, "ending/"), self._ending_changed),
-            (RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),
+            (area_id(keys.barrier, AREA_BUSY), self._something_to_clear),  # the namespaces with background work
+            # The jobs of a mount have a directory, which appears with the first job and disappears with the last.
+            (area_id(keys.barrier, AREA_JOBS), self._something_to_clear),
+            (keys.barrier.descend(tokens, "ending/"), self._ending_changed),  # the tokens that wait for their deletion
+            (RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),  # The recording of events starts or stops.
             (tokens, self._record_changed),
             (quotas, self._record_changed),
             (cluster, self._record_changed),
@@ -240,7 +250,8 @@ class Background:
         self._wake.set()
 
     def _ending_changed(self, _index: int, key: bytes) -> None:
-        if self._node.store.overlay.get(key, uncommitted=False) is not None:  # Each unwrapping deletes one.
+        # Only a new record in `ending/` is work. Deletions are frequent, because each unwrapping causes one.
+        if self._node.store.overlay.get(key, uncommitted=False) is not None:
             self._wake.set()
 
     def _record_changed(self, _index: int, key: bytes) -> None:
@@ -255,7 +266,7 @@ class Background:
                     await asyncio.sleep(self._throttle.pause_seconds)
                 self._throttle.caught_up()
                 pause_seconds = self._pause_seconds()
-            except (ClusterError, StorageError, Unavailable) as error:  # the last: a demotion is in flight
+            except (ClusterError, StorageError, Unavailable) as error:  # `Unavailable`: a demotion is in flight
                 log.warning("background work is delayed", extra={"reason": str(error)})
                 if is_corruption(error):
                     self._node.store.note_corruption(error)
@@ -267,13 +278,13 @@ class Background:
                 await asyncio.wait_for(self._wake.wait(), pause_seconds)
 
     async def step(self, scope: Scope) -> bool:
-        """Do one step of the due work, and return after its commit; return False if nothing is due.
+        """Do one step of the due work, and return after its commit; return False if nothing is due, or the commit failed.
 
         Raises:
             ClusterError: this node no longer leads, or too much is in flight.
             StorageError: everything is done except failed items.
         """
-        if not scope.is_open or self._node.store.is_frozen:
+        if not scope.is_open or self._node.store.is_frozen:  # The restore of a snapshot freezes the log.
             return False
         for step in self._next_steps():
             if step.has_given_up:
@@ -355,7 +366,7 @@ class Background:
         if node.store.is_frozen or self._spared_until_ns():  # due work has to wait
             return RETRY_SECONDS
         now_ns = node.store.now_ns()
-        # The steps see all proposals. Work that one of those has done must not count as due.
+        # Like the steps, this view includes uncommitted writes. Work that such a write has done must not count as due.
         view = node.pipeline.view(node.store.writing(may_share=True), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
         due_ns = (

@@ -1,10 +1,12 @@
 """The index from groups to their entities, for the members that a group's own record does not list.
 
     group_member/<group>/<entity>   one record per member, so a group can have any size
+    member/<entity>/<group>         the same membership in the other direction, from the entity to its groups
     group_change/<group>            the id of the request that is replacing its members in several steps
     member_index                    the progress of indexing older memberships
 
-It has all members of external groups, and those of internal groups that were written in several steps.
+The index has all members of external groups, which an auth method sets at login. Of an internal group, it has the members
+that were written in several steps, because they were too many for one (`engines/identity/members.py`).
 
 Release 0.1.1 had no index. It recorded at most a thousand members in an external group's record, and the others only in
 `member/<entity>/<group>`. The index is filled from those records in the background (`core/background/member_indexing.py`).
@@ -103,7 +105,7 @@ class MemberIndex:
         return progress is not None and progress.is_complete
 
     def begin(self) -> None:
-        """Let listings of external groups use the index instead of their records."""
+        """Record that external groups keep their members in the index from now on, instead of in their own records."""
         if not self.is_begun:
             self._storage.put(_PROGRESS, _Progress(is_complete=False))
 
@@ -116,12 +118,12 @@ class MemberIndex:
         """Return the next entity with memberships to index, and record it as done; empty at the end."""
         progress = self._storage.get(_PROGRESS, _Progress) or _Progress(is_complete=False)
         names, cursor = self._storage.directory.list_piece("member", progress.cursor, limit=1)
-        self._storage.put(_PROGRESS, _Progress(not cursor, cursor))
+        self._storage.put(_PROGRESS, _Progress(is_complete=not cursor, cursor=cursor))
         return names[0].rstrip("/") if names else ""
 
     def search(self, group_id: str) -> Iterator[list[str]]:
         """Yield a group's members without the index, unordered, in pieces that may be empty."""
-        for names in self._pieces("member"):
+        for names in self._pieces("member"):  # Each name is that of a directory: an entity's id and a slash.
             yield [name.rstrip("/") for name in names if self._storage.exists(f"member/{name}{group_id}")]
 
     def memberships(self) -> Iterator[list[str]]:
@@ -133,5 +135,5 @@ class MemberIndex:
         while True:
             names, cursor = self._storage.directory.list_piece(directory, cursor, limit=PIECE)
             yield names
-            if not cursor:
+            if not cursor:  # An empty cursor starts a listing, and also marks its end.
                 return

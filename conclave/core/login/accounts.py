@@ -1,10 +1,12 @@
 """The entities of an account that has several names, such as a short name and an e-mail address.
 
-Each name may have an alias, and these may belong to different entities. A login gets one of them, and must pass the guards
-of all: none may be disabled, and a second factor that any of them needs is demanded (`mfa.py`).
+An *alias* ties a name at an auth mount to an entity. Each name of an account may have an alias, and so may each *spelling*:
+a name that differs only in case. These aliases may belong to different entities, but a user must not escape a restriction
+by logging in under another name. So a login gets one of the entities, and must pass the checks of all: none may be
+disabled, and a second factor that any of them needs is demanded (`mfa.py`).
 
-A policy may grant and restrict at once, so a login never gets the policies of another name or spelling. If it would
-lose a restriction that way, it is rejected.
+A policy may grant and restrict at once, so a login never gets the policies of another name or spelling. If one of those
+policies has a restriction that the login would lack, the login is rejected.
 """
 
 import re
@@ -51,7 +53,11 @@ def with_known_alias(view: StateView, mount_accessor: str, login: Login) -> Logi
 
 
 def known_spelling(view: StateView, mount_accessor: str, name: str, *, is_id: bool) -> str:
-    """Return the spelling under which a user's alias is found. An id may look like an e-mail address, but is none."""
+    """Return the spelling under which a user's alias is found.
+
+    The mount's option decides whether case is ignored (`core/identity/alias_names.py`). If nobody has decided that, only an
+    e-mail address ignores case. `is_id` tells that the name is an id, which counts as no address even if it looks like one.
+    """
     mount = view.router.auth_mounts.get(mount_accessor)
     if case_choice(mount) == "true":
         return Identities.of(view).main_spelling(mount_accessor, name)
@@ -63,7 +69,8 @@ def known_spelling(view: StateView, mount_accessor: str, name: str, *, is_id: bo
     aliases = [each for each in spellings if each.name.encode().lower() == folded]
     if not aliases or any(each.name == name for each in aliases):
         return name
-    # False sorts first: this is the first alias whose entity is not empty, or else the first of all.
+    # An empty entity has only what logins give it, and must not hide the one with the user's policies. False sorts first, so
+    # this is the first alias whose entity is not empty, or else the first of all.
     return min(aliases, key=identities.is_empty).name
 
 
@@ -103,12 +110,14 @@ def check_kept(view: StateView, others: Collection[str], kept: Collection[str], 
     if not lost_policies:
         return
     kept_policies = store.load_all(kept)
-    # Templates are compared as text.
-    kept_acl = Acl.compile(kept_policies, str)
-    complete_acl = Acl.compile([*kept_policies, *lost_policies], str)
+    # `str` leaves the templates in a rule's path as they are, so they are compared as text.
+    kept_acl = Acl.compile(kept_policies, fill=str)
+    complete_acl = Acl.compile([*kept_policies, *lost_policies], fill=str)
     for lost in lost_policies:
         for rule in lost.rules:
             is_restriction = "deny" in rule.capabilities or not rule.is_plain or rule.has_zero_expiration
+            # A rule also restricts if it overrides a wider one that allows more. With a kept `update` on `secret/*` and a
+            # lost `read` on `secret/pay`, the login could update `secret/pay` only because it lacks the second rule.
             if is_restriction or _allows_more(kept_acl, complete_acl, rule.path):
                 raise PermissionDenied(message)
 

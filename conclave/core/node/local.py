@@ -50,7 +50,8 @@ class LocalOperations:
     async def _serve_latest(self, plan: Plan, request: Request, audit: RequestAudit) -> Response:
         """Serve an operation on the latest state.
 
-        A node without a quorum uses its last known state, only for sealing and metrics: the token may have been revoked.
+        A node without a quorum has only its last known state, in which a revoked token may still be valid. So it serves only
+        the operations with `needs_quorum=False`, such as sealing and metrics.
         """
         node = self._node
         try:
@@ -62,15 +63,18 @@ class LocalOperations:
             if plan.declaration is None or plan.declaration.needs_quorum:
                 reason = NO_LEADER if node.peers.redirect_address else CUT_OFF
                 raise Unavailable(node.membership.store_fault or reason) from None
+        # The gate tells whether the state may be used (`core/state/gate.py`). After a start, the disk may be an old copy, so
+        # requests wait until the node has read its backup archives. The routes that repair a cluster do not wait.
         while node.store.gate.is_looking and not (plan.declaration and plan.declaration.works & FOR_REPAIRS):
-            node.store.gate.hold((changed := asyncio.Event()).set)
+            changed = asyncio.Event()
+            node.store.gate.hold(changed.set)
             await changed.wait()
-        plan, routed, view = self._route(request)
+        plan, routed, view = self._route(request)  # again, because the state may have changed during the waits
         if not node.store.gate.admits(routed, node.pipeline.planner.places):
-            node.store.gate.require_intact()
+            node.store.gate.require_intact()  # This rejects a state with a fault, but not one that is only being checked.
         try:
             result = node.pipeline.serve(plan, routed, view, audit)
-        except NeedsLeader:
+        except NeedsLeader:  # as for a token with a use limit, because counting a use is a write
             if plan.declaration is None or not plan.declaration.counts_uses:
                 raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
             result = await self._after_the_leader(plan, request)
@@ -82,10 +86,17 @@ class LocalOperations:
     async def _after_the_leader(self, plan: Plan, request: Request) -> Response | Later:
         """Serve a request whose token has a use limit. The leader authorizes and audits it, and counts the use."""
         admitted: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._writes.start(plan, request, lambda outcome: None if admitted.done() else admitted.set_result(outcome))
-        if isinstance(outcome := await admitted, RequestError):
+
+        def settle(result: Outcome) -> None:
+            if not admitted.done():  # The wait may have been cancelled.
+                admitted.set_result(result)
+
+        self._writes.start(plan, request, settle)
+        outcome = await admitted
+        if isinstance(outcome, RequestError):
             raise outcome
-        return self._node.pipeline.perform(*self._route(request), None)
+        plan, routed, view = self._route(request)
+        return self._node.pipeline.perform(plan, routed, view, token=None)
 
     def _route(self, request: Request) -> tuple[Plan, Request, StateView]:
         return self._node.pipeline.planner.route(request, self._node.reading())

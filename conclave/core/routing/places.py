@@ -17,7 +17,7 @@ from conclave.sdk.engine.works import BY_PATH
 from conclave.sdk.errors import UnsupportedOperation
 
 _WITHOUT_SLASH: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES | Works.REJECTING_HEADER
-"""What also holds for the name of a folder, such as `sys/tools`."""
+"""The flags that a folder's name without its slash, such as `sys/tools`, takes from the routes in that folder."""
 
 
 class Places:
@@ -30,6 +30,7 @@ class Places:
     def __init__(self, system: type[Engine]) -> None:
         self._system = system
         declarations = list(system.declarations())
+        # Routes without a placeholder are found by one lookup. The others need `Engine.match`.
         self._literal = {(each.pattern, each.operation): each.works for each in declarations if "{" not in each.pattern}
         self._common = _common_by_folder(declarations)
         self._paths = {flag: _paths_with(flag, declarations) for flag in BY_PATH}
@@ -49,12 +50,17 @@ class Places:
         return self._without_route(path) if match is None else match.declaration.works
 
     def paths(self, works: Works) -> frozenset[str]:
-        """Return the whole paths that have any of these values, which must be in `BY_PATH`."""
+        """Return the paths, with `sys/`, that have any of these flags.
+
+        The flags must be in `BY_PATH`: those that all operations of a path share, so that the path alone decides.
+        """
         if works not in self._paths:
             self._paths[works] = frozenset().union(*(self._paths[flag] for flag in works))
         return self._paths[works]
 
     def _without_route(self, path: str) -> Works:
+        # Descend through the folders of the path ("a/", "a/b/", …) as long as they have routes. `end` is 0 after the last
+        # slash. The whole path may also be a folder's name without its slash, which can add flags.
         nearest = Works.IN_ROOT
         end = 0
         while (end := path.find("/", end) + 1) and path[:end] in self._common:
@@ -75,11 +81,16 @@ def _common_by_folder(declarations: Iterable[Declaration]) -> dict[str, Works]:
     for declared in declarations:
         patterns.add(declared.pattern)
         folder = ""
-        for segment in declared.pattern.partition("{")[0].rstrip("/").split("/"):
+        literal_start = declared.pattern.partition("{")[0]
+        for segment in literal_start.rstrip("/").split("/"):
             folder += f"{segment}/"
             common[folder] = common.get(folder, declared.works) & declared.works
-    names = {folder.rstrip("/"): works for folder, works in common.items()}
-    return common | {name: works if name in patterns else works & _WITHOUT_SLASH for name, works in names.items()}
+    by_name: dict[str, Works] = {}
+    for folder, works in common.items():
+        name = folder.rstrip("/")
+        is_route = name in patterns
+        by_name[name] = works if is_route else works & _WITHOUT_SLASH
+    return common | by_name
 
 
 def _paths_with(flag: Works, declarations: list[Declaration]) -> frozenset[str]:

@@ -1,7 +1,10 @@
-"""Keeps placeholders without a value from the database, where the text `{{password}}` could become a password.
+"""Keeps statements from reaching the database if one of their placeholders has no value.
 
-A write rejects such statements, and so does each use, because stored and imported roles may have them. Renewals are the
-exception: published roles repeat the password there, so the plugin's default renewal runs instead.
+Each kind of statements has values for only some placeholders (`Purpose`). A renewal has no password, for example. If its
+statement `ALTER ROLE … PASSWORD '{{password}}'` ran, the text `{{password}}` would become the password.
+
+Writing a role with such statements fails. So does each use, because stored and imported roles may have them. Renewals are
+the exception, because published examples of roles have `{{password}}` there: the plugin's default renewal runs instead.
 """
 
 from collections.abc import Sequence
@@ -25,7 +28,10 @@ async def check_statements(plugin: type[Plugin], purpose: Purpose, statements: S
 
 
 async def renewal_statements(ctx: Context, plugin: type[Plugin], statements: Sequence[str]) -> Sequence[str]:
-    """Return the statements, or none with a warning. Running only some of them could drop the account."""
+    """Return the statements. If a placeholder has no value, warn and return none, so that the default renewal runs.
+
+    Skipping only the faulty statement is unsafe: a `DROP` before a skipped `CREATE` would delete the account.
+    """
     try:
         await check_statements(plugin, Purpose.RENEWAL, statements)
     except Rejected as error:
@@ -35,7 +41,7 @@ async def renewal_statements(ctx: Context, plugin: type[Plugin], statements: Seq
 
 
 def check_role(role: Role, plugin: type[Plugin] = Plugin) -> None:
-    """Raise `Rejected` for the first statements of a stored role that do not run."""
+    """Raise `Rejected` if a placeholder in any statements of a stored role has no value."""
     check(plugin, Purpose.CREATION, role.creation_statements)
     check(plugin, Purpose.REVOCATION, role.revocation_statements)
     check(plugin, Purpose.RENEWAL, role.renew_statements)

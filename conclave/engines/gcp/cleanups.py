@@ -1,11 +1,14 @@
-"""Cleanups: records that remove a service account and bindings from Google, each with a task.
+"""Removes service accounts and their *bindings*, the IAM roles on resources, from Google.
+
+A process can die between a call to Google and the write that records it. So each removal is stored as a *cleanup*: a record
+that says what to remove, and a scheduled task of the same name that does it.
 
     creation   a cleanup is committed first; the step that stores the roleset or static account cancels it
     removal    the step that deletes or replaces the record writes a cleanup
 
 So all that the engine has made at Google is in a record or a cleanup, whichever process dies. A cleanup is repeated until
-it succeeds. Google may execute a call late, or hide a new account, so the cleanup of something recent runs a second time.
-A confirmed removal is never repeated, because somebody else may have granted the role since.
+it succeeds. Google may execute a call late, or not show a new account yet, so the cleanup of something recent runs a second
+time. A removal that Google has confirmed is never repeated, because somebody else may have granted the role since.
 """
 
 from http import HTTPStatus
@@ -29,6 +32,7 @@ from conclave.sdk.formats import NANOSECONDS
 CLEANUP_TASK: Final = "cleanup/"
 """The start of a cleanup's task, and of the path of its record."""
 SUBJECT: Final = "the service account"
+"""Names the object of a lock in messages."""
 
 
 class Cleanup(Struct, frozen=True, array_like=True):
@@ -36,8 +40,8 @@ class Cleanup(Struct, frozen=True, array_like=True):
 
     Attributes:
         project: that of an account to delete; empty if the account stays.
-        due_ns: it does not begin earlier.
-        repeat_ns: if it runs before this time, it runs again then.
+        due_ns: the earliest time at which the cleanup runs.
+        repeat_ns: from this time on, Google shows all changes. An earlier run that leaves work is repeated then.
         draft: the path of a record that is deleted with it. Only release 0.2.0 writes those.
         is_deleted: whether the account is deleted already.
     """
@@ -97,7 +101,7 @@ def cancel(step: MountContext, task: str) -> None:
     """Cancel a cleanup, in the step that stores what it would remove.
 
     Raises:
-        Unavailable: it may have begun.
+        Unavailable: the cleanup is due or done, so it may have removed something already.
     """
     cleanup = step.storage.get(task, Cleanup)
     if cleanup is None or step.now_ns >= cleanup.due_ns:
@@ -119,6 +123,7 @@ async def clean_up(ctx: MountContext, task: str) -> None:
     Raises:
         RequestError: Google rejects a part of it, or cannot be reached.
     """
+    # The first read only tells which account to lock. The record may change during the wait for that lock.
     if found := await latest(ctx, task, Cleanup):
         async with locked(ctx, [found.email], SUBJECT):
             if cleanup := await latest(ctx, task, Cleanup):
@@ -136,9 +141,9 @@ async def _run(ctx: MountContext, task: str, cleanup: Cleanup) -> None:
     change = Change(google, cleanup.email)
     bindings = without(cleanup.bindings, {} if cleanup.project else wanted)
     try:
-        # The deletion keeps half of the time, so that one resource cannot keep the account alive.
+        # Half of the time is reserved for deleting the account, so that one slow resource cannot prevent that.
         with within(seconds_left() / (2 if cleanup.must_delete_account else 1)):
-            # The roles of a deleted account grant nothing.
+            # The roles of a deleted account grant nothing. So the last run gives up on them if Google denies the change.
             await change.withdraw(bindings, accepts_denial=cleanup.is_deleted and is_last_run)
     except RequestError as error:
         failures.append(error)

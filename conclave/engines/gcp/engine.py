@@ -1,4 +1,10 @@
-"""The gcp engine, assembled from its groups of operations."""
+"""The gcp engine, assembled from its groups of operations.
+
+It issues credentials for three kinds of objects. A *roleset* has a service account that the engine creates, and a *static
+account* names an existing one (`records.py`). `impersonated.py` has the third kind, *impersonated accounts*.
+
+The class attributes are declarations for the core. `Engine` in `sdk/engine/base.py` explains each of them.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -20,10 +26,14 @@ from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.engine.risks import Reviewed, Risk
 
+# An account's `token_key` is the key with which the engine gets its access tokens. If that key was rotated after a snapshot,
+# a restore of the snapshot keeps the newer key.
 _ROTATED_KEY: Final = Rotated(
-    lambda storage, it: logins_of(storage.get(ACCESS, Access) or Access(), it.token_key and it.token_key.credentials),
-    taking("token_key"),
-    lambda _, account: [account.token_key.key.task],
+    logins=lambda storage, account: logins_of(
+        storage.get(ACCESS, Access) or Access(), account.token_key and account.token_key.credentials
+    ),
+    merge=taking("token_key"),
+    tasks=lambda _, account: [account.token_key.key.task],
     rotated_ns=lambda account: account.token_key.key.created_ns,
 )
 
@@ -47,24 +57,28 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
         Recoverable("static-account/{name}", obstacle=OWNS_ACCOUNT),
         Recoverable("impersonated-account/{name}"),
     )
-    using_routes = tuple((f"roleset/{{name}}/{kind}", f"{kind}/{{name}}") for kind in ("token", "key"))
+    # A roleset issues each kind of credentials at two paths.
+    using_routes = (("roleset/{name}/token", "token/{name}"), ("roleset/{name}/key", "key/{name}"))
     subjects = (
         *(Subject(each, role="roleset/") for pair in using_routes for each in pair),
-        *(Subject(f"static-account/{{name}}/{kind}", role="static-account/") for kind in ("token", "key")),
+        Subject("static-account/{name}/token", role="static-account/"),
+        Subject("static-account/{name}/key", role="static-account/"),
         Subject("impersonated-account/{name}/token", role="impersonated-account/"),
     )
     same_routes = (
         *using_routes,
-        *((kind, f"{kind}s") for kind in ("roleset", "static-account", "impersonated-account")),
+        ("roleset", "rolesets"),
+        ("static-account", "static-accounts"),
+        ("impersonated-account", "impersonated-accounts"),
     )
     compared = (
         *ConfigOperations.compared,
         *(
             Compared(
                 Loss.STATIC_CREDENTIALS,
-                f"{kind}/",
-                Account,
-                lambda account: (account.email, account.token_key),
+                path=f"{kind}/",
+                record_type=Account,
+                values=lambda account: (account.email, account.token_key),
                 rotated=_ROTATED_KEY,
             )
             for kind in REPORTED
@@ -83,4 +97,7 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Remove an account, bindings or a key."""
-        await (clean_up(ctx, task) if task.startswith(CLEANUP_TASK) else super().run_task(ctx, task))
+        if task.startswith(CLEANUP_TASK):
+            await clean_up(ctx, task)
+        else:
+            await super().run_task(ctx, task)

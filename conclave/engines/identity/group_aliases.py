@@ -1,4 +1,8 @@
-"""group-alias: the names of external groups at auth mounts."""
+"""group-alias: the names of external groups at auth mounts.
+
+Logins set the members of an *external* group. If an auth mount reports that a user is in a group with the alias's name, the
+user's entity joins the group. Otherwise it leaves. An `Alias` has the id of its group in the field `entity_id`.
+"""
 
 from collections.abc import Coroutine
 from typing import Annotated, Any
@@ -31,6 +35,7 @@ from conclave.sdk import (
 )
 
 type Saved = Response | Coroutine[Any, Any, Step]
+"""A response, or for a large group the work in several steps, which returns its last step."""
 
 
 @common("name", "mount_accessor", "canonical_id")
@@ -80,7 +85,10 @@ class GroupAliasOperations(Engine):
 
 
 def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Saved:
-    """Store an alias. A group that comes to another mount loses its members, because no login would remove them."""
+    """Store an alias; a new one if `alias_id` is empty.
+
+    If the group had no alias at this mount before, it loses its members, because no login would remove them.
+    """
     alias, group = _checked(ctx, body, alias_id)
     former = group_aliases(ctx).of(group.id)
     is_new_group = not (alias_id or body.canonical_id)
@@ -88,32 +96,36 @@ def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Saved:
     if is_new_group or keeps_mount:
         return ids_response(group_aliases(ctx).save(alias, group))
     members = few_members(identities(ctx).groups, group)
-    if members is not None and len(members) <= MEMBERS_AT_ONCE:
-        return _move(ctx, alias, group)
+    fits_one_step = members is not None and len(members) <= MEMBERS_AT_ONCE
+    if fits_one_step:
+        return _empty_and_save(ctx, alias, group)
 
     async def in_steps() -> Step:
-        # The alias changes last, so that a repeated request finishes the work. The client may need the group until then.
+        # The members leave first and the alias changes last, so that repeating an interrupted request finishes the work.
+        # The client's own rights may come from this group, so its entity stays until the last step.
         client_entity_id = "" if ctx.token is None else ctx.token.entity_id
         kept = []
         if client_entity_id and group.id in identities(ctx).direct_group_ids(client_entity_id):
             kept.append(client_entity_id)
-        await replace_members(ctx, group, kept, lambda same: same)
+        await replace_members(ctx, group, kept, changed=lambda same: same)
         return finish
 
     def finish(step: Context) -> Response:
+        # Other requests have run between the steps, so the checks are repeated.
         current_alias, current_group = _checked(core_context(step), body, alias_id)
-        return _move(core_context(step), current_alias, current_group)
+        return _empty_and_save(core_context(step), current_alias, current_group)
 
     return in_steps()
 
 
-def _move(ctx: RequestContext, alias: Alias, group: Group) -> Response:
+def _empty_and_save(ctx: RequestContext, alias: Alias, group: Group) -> Response:
     groups = identities(ctx).groups
     groups.remove_entities(group.id, [each for piece in groups.members(group) for each in piece])
     return ids_response(group_aliases(ctx).save(alias, group))
 
 
 def _checked(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> tuple[Alias, Group]:
+    """Return the valid alias, not stored yet, and its group. A new group is already stored."""
     before = group_aliases(ctx).find(alias_id)
     if alias_id and before is None:
         raise InvalidRequest("invalid group alias ID")
@@ -130,7 +142,7 @@ def _checked(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> tuple
 
 
 def _group_of(ctx: RequestContext, body: WriteGroupAlias, before: Alias | None) -> Group:
-    """Return the group for an alias; a new one if the request contains none."""
+    """Return the group that the request names, or else the alias's present one. Without either, store a new group."""
     groups = identities(ctx).groups
     group_id = body.canonical_id or (before.entity_id if before is not None else "")
     if not group_id:

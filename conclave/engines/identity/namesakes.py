@@ -1,4 +1,9 @@
-"""Warns of an entity that is mistaken for a person. A login's entity has a generated name, not that of the login."""
+"""Warns if a write to an entity probably misses the person that it is meant for.
+
+The entity that a login creates has a generated name, not the user's name. So a write to the entity "alice", say to disable
+it, does not affect the user who logs in as "alice". It creates or changes a *namesake*: an entity with her name, but
+without her alias.
+"""
 
 from itertools import islice
 from typing import Final
@@ -14,9 +19,14 @@ MOUNTS_MAX: Final = 64
 
 
 def advise_of_namesakes(ctx: RequestContext, entity: Entity, *, is_new: bool) -> None:
-    """Warn if an entity without logins is disabled by name, or is new and has the name of another one's login."""
-    if entity.alias_ids or entity.id in ctx.request.path:
+    """Warn after a write to an entity without aliases, if that entity is new or disabled.
+
+    One warning says that disabling it blocks no login. The others name each login that has the entity's name.
+    """
+    is_addressed_by_id = entity.id in ctx.request.path
+    if entity.alias_ids or is_addressed_by_id:
         return
+    # The warnings reveal something about an existing entity, so the client must be allowed to read it.
     if not (is_new or (entity.is_disabled and _may_read(ctx, entity.id))):
         return
     if entity.is_disabled:

@@ -1,4 +1,8 @@
-"""The settings of a mount, and their validation. Pure."""
+"""The settings of a mount that signs the tokens of Kubernetes' service accounts, and their validation. Pure.
+
+*Verifiers*, such as kube-apiserver, check these tokens with cached copies of the mount's public keys. So a new key is
+published for `publish_period` before it signs, and the verifiers read the keys several times within that period.
+"""
 
 from typing import Annotated, Any, Final, Literal, get_args
 
@@ -9,13 +13,14 @@ from conclave.sdk.formats import SECONDS_KIND, clean_value, unaliased
 
 CONFIG: Final = "config"
 TOKEN_SECONDS_MIN: Final = 600
-"""kube-apiserver does not start with a lower maximum, and requests no shorter tokens."""
+"""The lowest `max_token_ttl`. kube-apiserver does not start with a lower one, and requests no shorter tokens."""
 SECONDS_MAX: Final = 10 * 365 * 86_400
 """The longest duration."""
 REFRESH_SECONDS_MAX: Final = 10
 """The longest pause between two reads of the keys by a verifier. It delays the effect of an emergency rotation."""
 _REFRESHES_BEFORE_USE: Final = 4
-"""A new key passes the caches of the plugin, the API server and its clients. One more interval is in reserve."""
+"""Refresh intervals within `publish_period`. A new key must pass three caches, which can take one interval each: those of
+the plugin (`conclave kubernetes signer`), the API server and its clients. The fourth interval is in reserve."""
 
 type Duration = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
 type Algorithm = Literal["ES256", "ES384", "ES512", "RS256"]

@@ -3,7 +3,9 @@
 The document has the key's settings with its usable versions, and an archive of all versions that were not trimmed. The two
 servers number the newer types differently. A snapshot has the same two parts as separate records (`importing.py`).
 
-Vault calls the record of a key its *policy*; that has nothing to do with the policies of tokens.
+Vault calls the record of a key its *policy*; that has nothing to do with the policies of tokens. *Convergent* encryption
+gives equal plaintexts the same ciphertext. Vault has had three *schemes* for it, each called a `convergent_version`. Conclave
+encrypts with the third, decrypts the second, and rejects keys with the first.
 
 Source: backups measured with Vault 2.0.1 and OpenBao 2.7.2.
 """
@@ -24,9 +26,10 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, pem
 
 VALUES_MAX: Final = 40 * VERSIONS_MAX
-"""A version has up to 20 values, and appears twice."""
+"""The most JSON values in a backup, estimated by its commas. A version has up to 20, in the policy and in the archive."""
 VERSION_BYTES_MAX: Final = 128 << 10
 """An RSA key with the longest certificate chain takes less."""
+# A backup has the key's type as a number. For these types, it is the position in this tuple on both servers.
 _COMMON_TYPES: Final = (
     "aes256-gcm96",
     "ecdsa-p256",
@@ -50,6 +53,7 @@ _FROM_SEED: Final[dict[str, Callable[[bytes], PrivateKey]]] = {
     "mldsa-65": mldsa.MLDSA65PrivateKey.from_seed_bytes,
     "mldsa-87": mldsa.MLDSA87PrivateKey.from_seed_bytes,
 }
+# The values of `_Policy.kdf`, the key derivation function.
 _COUNTER_KDF = 0
 _HKDF = 1
 _CONVERGENT_VERSION: Final = 3
@@ -155,7 +159,7 @@ def convert_records(
         ValueError: a record is corrupt; the message may quote a key.
     """
     backup = _Backup(msgspec.json.decode(policy, type=_Policy), msgspec.json.decode(archive or b"{}", type=_Archive))
-    given = _versions(backup, backup.policy.latest_version)
+    given = _versions(backup, count_max=backup.policy.latest_version)  # in effect, without a limit
     older = [number for number, scheme in _schemes(backup.policy, given).items() if scheme != _CONVERGENT_VERSION]
     return _key(backup, given, random, is_from_openbao=is_from_openbao), older
 
@@ -193,7 +197,7 @@ def _key(backup: _Backup, given: dict[int, _Version], random: Callable[[int], by
 
 
 def _versions(backup: _Backup, count_max: int) -> dict[int, _Version]:
-    """Return all versions. The policy's copy of one is newer than the archive's."""
+    """Return all versions by their numbers. If both parts have a version, the policy's copy counts, because it is newer."""
     policy = backup.policy
     archived = (backup.archived_keys or _Archive()).keys or []
     everything = dict(enumerate(archived, policy.archive_min_version)) | policy.keys
@@ -246,6 +250,8 @@ def _converted(kind: KeyType, given: _Version, random: Callable[[int], bytes]) -
 
 
 def _created_ns(given: _Version) -> int:
+    # `time` is a text with up to nine decimals, but `datetime` keeps only six. So the fraction is parsed separately. If the
+    # text is missing or not after 1970, `creation_time` counts, which has whole seconds.
     seconds = int(datetime.fromisoformat(_FRACTION.sub("", given.time)).timestamp()) if given.time else 0
     fraction = _FRACTION.search(given.time)
     if seconds <= 0:
@@ -253,10 +259,12 @@ def _created_ns(given: _Version) -> int:
         fraction = None
     if not 0 <= seconds < 2**33:
         raise ValueError("the time of creation is out of range")
-    return seconds * NANOSECONDS + (int(fraction[1].ljust(9, "0")) if fraction else 0)
+    fraction_ns = int(fraction[1].ljust(9, "0")) if fraction else 0
+    return seconds * NANOSECONDS + fraction_ns
 
 
 def _private_key(kind: KeyType, given: _Version) -> PrivateKey | None:
+    """Return None if the version has only a public key."""
     if kind.name in _FROM_SEED:
         return _FROM_SEED[kind.name](given.key) if given.key else None
     if kind.name in _CURVES:
@@ -268,7 +276,9 @@ def _private_key(kind: KeyType, given: _Version) -> PrivateKey | None:
     p, q = given.rsa_key.primes
     if not all(2 < each < public.n for each in (d, p, q)):
         raise ValueError("the numbers of the RSA key are out of range")
-    numbers = rsa.RSAPrivateNumbers(p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), public)
+    numbers = rsa.RSAPrivateNumbers(
+        p, q, d, dmp1=d % (p - 1), dmq1=d % (q - 1), iqmp=pow(q, -1, p), public_numbers=public
+    )
     return numbers.private_key(unsafe_skip_rsa_key_validation=True)
 
 

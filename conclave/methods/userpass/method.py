@@ -1,8 +1,13 @@
 """The userpass auth method: log in with a name and a password.
 
-Passwords are stored as bcrypt hashes, and compared in a thread. A wrong password and an unknown name get the same response
-after the same work: that of the highest cost that a hash may have. A login replaces a hash that lacks the usual cost. Names
-are lower case. Source: Vault's API page "Userpass auth method"; messages recorded from a real server.
+Passwords are stored as bcrypt hashes, and compared in a thread. A hash has a *cost*, which sets the time of a comparison.
+New hashes get the *usual* cost (`PASSWORD_COST` in `crypto/primitives.py`). A client can also write a hash with another cost,
+which the user's next login replaces.
+
+The time of a response must not reveal whether a user exists. So a wrong password and an unknown name get the same response
+after the same work: a failed comparison is *padded* to the highest cost that a hash may have.
+
+Names are lower case. Source: Vault's API page "Userpass auth method"; messages recorded from a real server.
 """
 
 from hashlib import sha256
@@ -81,7 +86,7 @@ class _NewPassword(NamedTuple):
     """The password in a write."""
 
     hashed: str  # empty if there is none
-    same_as: str = ""  # the stored hash, if it is of the same password
+    same_as: str = ""  # the user's stored hash, if the write repeats that password; otherwise empty
 
 
 USERS: Final = Collection("users/{username}", "user", User, str.lower)
@@ -128,7 +133,13 @@ class Userpass(Engine):
     type = "userpass"
     recoverable = (Recoverable("users/{username}", obstacle="a user needs a new password"),)
     compared = (
-        Compared(Loss.OLD_LOGINS, "user/", User, lambda user: [user.password_hash], lambda name, _: f"users/{name}"),
+        Compared(
+            Loss.OLD_LOGINS,
+            path="user/",
+            record_type=User,
+            values=lambda user: [user.password_hash],
+            name=lambda name, _: f"users/{name}",
+        ),
     )
     spellings = (Spelling("login/{username}", str.lower),)
     names_ignore_case = True
@@ -168,7 +179,9 @@ class Userpass(Engine):
             if storage.get(USERS.path(name), User) != user:  # deleted or changed during the comparison
                 raise InvalidCredentials(_REJECTED)
 
-        login = Login(name, name, user.parameters, {"username": name}, confirm=confirm)
+        login = Login(
+            alias_name=name, display_name=name, parameters=user.parameters, metadata={"username": name}, confirm=confirm
+        )
         return Response(login=login)
 
     list_users = USERS.lister("List the users.", at=("users", "users/"))
@@ -219,8 +232,13 @@ class Userpass(Engine):
         return write
 
     def _reset(self, ctx: MountContext, username: str, user: User, new: _NewPassword, *, keeps_tokens: bool) -> User:
-        """Return a user with a new password. If somebody else has changed it, the old one may have been stolen."""
-        if new.same_as == user.password_hash:
+        """Return a user with a new password.
+
+        If somebody else changes a user's password, the old one may have been stolen. So this revokes the user's tokens.
+        """
+        if (
+            new.same_as == user.password_hash
+        ):  # The password is the same, and no other request has changed it meanwhile.
             return user
         if not (keeps_tokens or self._is_own(ctx, username)):
             ctx.revoke_logins("username", username)
@@ -236,7 +254,8 @@ class Userpass(Engine):
         _check_own_change(ctx, name, body.password)
         if not body.current_password or not body.password:
             raise InvalidRequest("must provide current_password and password")
-        hashed = await _hashed(ctx, body.password, "")  # first, so that a right guess takes no longer than a wrong one
+        # The new password is hashed first, so that a right guess of the current one takes no longer than a wrong guess.
+        hashed = await _hashed(ctx, body.password, given_hash="")
         user = await _authenticated(ctx, name, body.current_password)
         check_origin(ctx, user.parameters)
 
@@ -265,12 +284,12 @@ def _advise_if_short(ctx: Context, password: str) -> None:
 
 
 def _check_own_change(ctx: MountContext, name: str, password: str) -> None:
-    """Deny the change for a token without a user, under a guard on the user's password, or during a lockout."""
-    if not name:  # Any token gets here, so the words must not tell this mount from a missing one.
+    """Deny the change if the token has no user here, if a policy restricts `users/NAME/password`, or during a lockout."""
+    if not name:  # Any token gets here, so the error must not reveal that this mount exists.
         raise permission_denied()
     if ctx.is_write_guarded(f"users/{name}/password", {"password": password}):
         raise permission_denied(OTHER_ROUTE)
-    ctx.identify(name)
+    ctx.identify(name)  # This raises if the user is locked out. Otherwise, a wrong password will count for this name.
 
 
 async def _authenticated(ctx: MountContext, name: str, password: str) -> User:
@@ -278,7 +297,7 @@ async def _authenticated(ctx: MountContext, name: str, password: str) -> User:
     stored = USERS.get(ctx, name)
     has_failed = _HAS_FAILED.setdefault((ctx.mount.uuid, name), Event())
     user = await ctx.in_thread(lambda: _verified(stored, password, has_failed))
-    if user == stored:
+    if user == stored:  # The hash has the usual cost already.
         return user
 
     def replace_hash(step: Context) -> User | None:
@@ -315,13 +334,15 @@ def _verified(user: User | None, password: str, has_failed: Event) -> User:
 
 
 def _digest(hashed: str) -> bytes:
-    """The salt is part of the hash, so this does not help to guess the password."""
+    """Return a fingerprint of a hash. It does not reveal the hash's salt, so it does not help to guess the password."""
     return sha256(hashed.encode()).digest()
 
 
 def _parameters(user: User) -> TokenParameters:
-    """Return the settings of a user's tokens; nodes of earlier versions stored one older field name beside them."""
-    older_names = {*user.parameters.older_names, *(["policies"] if user.shows_policies else [])}
+    """Return the settings of a user's tokens, including `shows_policies`, which release 0.1.0 stored beside them."""
+    older_names = set(user.parameters.older_names)
+    if user.shows_policies:
+        older_names.add("policies")
     return msgspec.structs.replace(user.parameters, older_names=sorted(older_names))
 
 
@@ -338,6 +359,7 @@ def _known(ctx: Context, username: str) -> User:
 
 
 async def _new_password(ctx: Context, username: str, body: WriteUser | Password) -> _NewPassword:
+    """Hash the password of a write, and find out whether the user has it already. If so, the tokens stay valid."""
     user = USERS.get(ctx, username)
     hashed = await _hashed(ctx, body.password, body.password_hash)
     if user is None or not hashed or body.keep_tokens:

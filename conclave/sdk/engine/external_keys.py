@@ -45,9 +45,11 @@ class ExternalKey(Protocol):
         """
 
     async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
-        """Return the ciphertext, with its nonce if it has one. The first one is also decrypted, as a check.
+        """Return the ciphertext, with its nonce if it has one. A key's first ciphertext is also decrypted, as a check.
 
-        `owner` is a stored random value. A plaintext with the form of an unseal key decrypts only with the same one.
+        A seal may use the same key at the holder, and `decrypt` must not reveal its unseal key. So a plaintext with the form
+        of an unseal key is bound to `owner`, and decrypts only with the same `owner`. Pass a random value that the engine
+        stores. `system/lifecycle/external_keys/seal_keys.py` has the details.
         """
 
     async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:

@@ -1,4 +1,11 @@
-"""The response of `sys/policies/access`: the policies with a rule for a path, and the records that name them."""
+"""The response of `sys/policies/access`: the policies with a rule for a path, and the records that name them.
+
+A *survey* has two parts. First it finds the *effect* of each policy and grant: what that would decide about the request if a
+token had nothing else. Then it finds the *holders* of those policies: groups, logins (the users and roles of auth methods)
+and entities. A holder is judged with all its policies together, so it may be denied although one of them allows the request.
+
+The `Reader` hides the records that the client may not read. The `Judge` applies policies to the request.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -23,7 +30,11 @@ _DECISIVE: Final = frozenset({"allow", "approval", "deny"})
 
 
 class Effect(Struct, frozen=True):
-    """What one policy decides by itself: "allow", "approval", "deny", "insufficient" or "templated"."""
+    """What one policy decides by itself.
+
+    The effect is "allow", "approval" or "deny". If it is none of these, it is "templated" if a rule's path depends on the
+    token's entity, and otherwise "insufficient": a rule covers the path, but does not allow the request.
+    """
 
     name: str
     effect: str
@@ -68,6 +79,7 @@ class Survey:
         }
 
     def _effect_of(self, policy: Policy) -> Effect | None:
+        """Return None if no rule concerns the request. `policy` has only the rules that can cover it (`Judge.narrowed`)."""
         if not policy.all_rules:
             return None
         found = explain(self._judge.query([policy]))
@@ -96,7 +108,7 @@ class Survey:
             alias = logins.alias_of(login)
             entity = reader.entity(alias.entity_id) if alias else None
             base = await entity_holder(reader, entity, entity.name) if entity else None
-            self._add(login_holder(reader, login), login.name, [login_holder(reader, login, base)])
+            self._add(login_holder(reader, login), login.name, joined=[login_holder(reader, login, base)])
         # Entities come last, because the members of a large group can fill the response.
         async for entity_id in reader.ids("entity", "entities"):
             if len(self._holders) > SHOWN_MAX:
@@ -109,7 +121,15 @@ class Survey:
                 self._add(_with_default(base), person.name, joined)
 
     def _add(self, record: Holder, display_name: str, joined: Sequence[Holder] = ()) -> None:
-        """Add a record, if its own policies are of interest: not `default` alone, unless a template singles it out."""
+        """Add a record to the holders, if its own policies matter to the request.
+
+        A policy matters if its effect is decisive. `default` does not count, because nearly every token has it. Any policy
+        also matters if one of its rules with a template decides for this record.
+
+        Args:
+            joined: the combinations in which the record's policies reach a token, such as a login with its entity. The one
+                with the widest access gives the result. Without any, the record is judged alone.
+        """
         relevant = record.policies.keys() & self._effects.keys()
         if not relevant or len(self._holders) > SHOWN_MAX:
             return
@@ -130,4 +150,5 @@ class Survey:
 
 
 def _with_default(holder: Holder) -> Holder:
+    """Add the policy `default`, which a group or an entity does not name, but its tokens get. "token" is its source."""
     return structs.replace(holder, assigned=(*holder.assigned, (DEFAULT, "token")))

@@ -2,8 +2,11 @@
 
     bootstrap ▸ stage through the log ▸ swap ▸ finish the bootstrap
 
-It needs no keys, and is the same on every storage. The node stays sealed. When it first becomes active, it replaces the other
-cluster's authority and adds a key term, as after a forced restore (docs/internals/adr/0012-forced-restore.md).
+The *bootstrap* makes this node the leader of an empty cluster. It then *freezes* the log against other writes, and *stages*
+the records in many entries. One last entry, the *swap*, makes them the live state (`staging.py`).
+
+Founding needs no keys, and is the same on every storage. The node stays sealed. When it first becomes active, it replaces the
+other cluster's CA and adds a key term, as after a forced restore (docs/internals/adr/0012-forced-restore.md).
 
 An interruption leaves no partial state. An external store is uninitialised again; a data directory has an identity without
 keys, and must be wiped.
@@ -27,7 +30,8 @@ UNFLUSHED_BYTES_MAX: Final = 2 * FLUSH_BYTES
 """Staging waits for the disk when this much is only in memory."""
 UPLOAD_STEP_BYTES: Final = 1 << 20
 UPLOAD_STEP_SECONDS_MAX: Final = 30.0
-"""The slowest upload without a token. A node takes one at a time, so a stalled one must end."""
+"""The time limit for each `UPLOAD_STEP_BYTES` of an upload. The upload needs no token, and a node takes one at a time. So a
+stalled one must end."""
 
 TOO_SLOW: Final = "the upload is too slow: less than 1 MiB in 30 seconds; nothing has changed"
 
@@ -43,7 +47,8 @@ async def found_with(
 
     Args:
         time_ns: the cluster's time of the records. The log starts there, so that the first unseal is like one after a stop.
-            Their difference to the wall clock cannot be read without keys, and the log's time never goes back.
+            The wall clock cannot be used instead: its offset from the cluster's time cannot be read without keys, and the
+            log's time never goes back.
 
     Raises:
         JoinRejected: the storage holds a cluster; nothing has changed.
@@ -54,7 +59,8 @@ async def found_with(
         freeze = store.freeze(changes_keys=True)
         freeze.time_ns = time_ns
         try:
-            await Staging(store, freeze, in_flight_max).run(portions_of(_flushing(store, records), {}))
+            portions = portions_of(_flushing(store, records), own={})  # The new cluster keeps no records of its own.
+            await Staging(store, freeze, in_flight_max).run(portions)
         finally:
             store.thaw(freeze)
         await membership.finish_bootstrap()  # at once: an automatic seal is about to let clients write
@@ -65,6 +71,7 @@ async def found_with(
 
 
 async def _flushing(store: ReplicatedState, records: AsyncIterator[Pairs]) -> AsyncIterator[Pairs]:
+    """Pass the records on, and wait for the disk whenever too many are only in memory."""
     async for pairs in records:
         if store.overlay.pending_bytes > UNFLUSHED_BYTES_MAX:
             await store.flush_up_to(store.overlay.applied_index)

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+# For each source of events, its operations, separated by spaces. A type joins the two, as in "kv-v1/write".
 _OPERATIONS: Final = {
     "auth": "enable tune disable move-from move-to",
     "aws": "rotate rotate-fail root-rotate root-rotate-fail",

@@ -1,5 +1,7 @@
 """An event as clients get it: CloudEvents JSON in Vault's layout, and frames of server-sent events.
 
+A *cursor* is a position in the event log. It is also the id of an event, so a client can continue after the last one it got.
+
 Source: Vault's page "Event notifications"; the HTML standard, "Server-sent events".
 """
 
@@ -17,6 +19,7 @@ from conclave.system.lifecycle.info import cluster_info_of
 
 RETRY: Final = b"retry: 1000\n"
 """Tells a browser to reconnect after a second."""
+# The status that `end_frame` reports for each kind of error. Any other kind gives 503.
 _STATUSES: Final = {PermissionDenied: 403, NotFound: 403, Gone: 410, TooManyRequests: 429}
 _encode = msgspec.json.Encoder().encode
 
@@ -28,7 +31,10 @@ def source_of(view: StateView) -> str:
 
 
 def to_json(cursor: Cursor, namespace_path: str, event: Event, source: str, ahead_ns: int = 0) -> bytes:
-    """Return an event as one line of JSON, without a line end; `ahead_ns` is that of `Times`."""
+    """Return an event as one line of JSON, without a line end.
+
+    The cursor has the cluster's time, but clients get that of the wall clock. `ahead_ns` is the first minus the second.
+    """
     identity = str(cursor)
     data: dict[str, object] = {"event": {"id": identity, "metadata": dict(sorted(event.full_metadata().items()))}}
     if namespace_path:
@@ -66,7 +72,10 @@ def event_frame(cursor: Cursor, text: bytes) -> bytes:
 
 
 def checkpoint_frame(cursor: Cursor) -> bytes:
-    """Return a frame without data: it moves a client's last id. It has a name, because some libraries pass it on."""
+    """Return a frame without data, which only moves the cursor from which a client would continue.
+
+    Some libraries pass such a frame on to the application. Its name, `checkpoint`, tells it from an event there.
+    """
     return b"id: %b\nevent: checkpoint\n\n" % str(cursor).encode()
 
 

@@ -78,7 +78,7 @@ class RawWrite(Struct):
 class InspectionOperations:
     """The part of `sys/` for debugging."""
 
-    provided: Provided
+    provided: Provided  # Its `diagnostics` tell which of the two settings are on.
     unlisted = ("internal/", "raw")
 
     @operation("internal/inspect/router/{tag}", read=True, sudo=True)
@@ -187,13 +187,17 @@ class InspectionOperations:
 
 
 def _invalidate_caches(ctx: RequestContext, path: str) -> None:
-    """Cached rights and logins follow a single record, which must change with every identity."""
+    """Change the record `GENERATION` after a raw change of an identity.
+
+    The caches of rights and logins do not compare each entity and group, but only that record. So they would miss the change.
+    """
     area, _, name = path.partition("/")
     if area == AREA_IDENTITY and name != GENERATION:
         ctx.view.area(area).put(GENERATION, ctx.random(8))
 
 
 def _in_area(ctx: RequestContext, path: str) -> tuple[Records, str]:
+    """Split a path into the storage of its area or mount, and the rest; raise `NotFound` if there is no such storage."""
     area, _, name = path.partition("/")
     if area == AREA_LOGICAL:
         uuid, _, name = name.partition("/")

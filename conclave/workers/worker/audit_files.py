@@ -1,11 +1,15 @@
 """Appends a worker's audit records to the files that the main process shares (`core/audit/shared_file.py`).
 
-Each file device has a *slot* in shared memory, with a lock and the tail of its audit chain. While the file is healthy, the
-main process keeps a *grant* in the slot: the permission to append, with the device's tag (a hash of its settings) and the
-file's id. A worker writes only while it holds the lock and finds a grant. Otherwise it sends the records to the main process.
+Each file device has a *slot* in shared memory, with a lock. While the file is healthy, the main process keeps a *grant* in
+the slot: the permission to append, with the device's tag (a hash of its settings) and the file's id. A worker writes only
+while it holds the lock and finds a grant. Otherwise it sends the records to the main process.
+
+A device may have a *chain*, which links each record to the previous one by a MAC. The slot then also has the *tail*, the
+number and MAC of the last record, from which the next writer continues. The grant has the *label* that the records carry.
 
 A disk can hang, so a thread does all work on the files, and the worker waits for at most the device's time limit. After that,
-the records go to the main process, which finds the lock taken, and fails the device. At a low load, they always go there.
+the records go to the main process, which finds the lock taken, and fails the device. While records are rare (`Rate`), a
+worker writes none itself.
 """
 
 import contextlib
@@ -42,7 +46,7 @@ class AuditFiles:
         self._thread = _Thread()
 
     def use(self, devices: Sequence[AuditDevice], barrier: Barrier | None) -> None:
-        """Adopt the devices of a configuration."""
+        """Adopt the devices of a configuration. `barrier` has the keys of the chains; it is None while the node is sealed."""
         for file in self._files.values():
             self._thread.start(file.close)
         if barrier is None:
@@ -97,6 +101,8 @@ class _Thread:
 
 
 class _File:
+    """The file of one device. Only `_Thread` calls `write` and `close`."""
+
     def __init__(self, device: AuditDevice, epoch: str, chain_key: bytes, slots: Slots) -> None:
         self._slots = slots
         self._tag = tag_in_epoch(device.tag(), epoch) if device.is_chained else device.tag()
@@ -115,9 +121,15 @@ class _File:
     def is_unused(self) -> bool:
         """Whether the file is open although no grant names it, as after a rotation."""
         slot = self._slots.find(self._tag)
-        return self._id is not None and (slot is None or slot.granted()[1] != self._id)
+        if self._id is None:
+            return False
+        if slot is None:
+            return True
+        _, granted_id, _ = slot.granted()
+        return granted_id != self._id
 
     def write(self, lines: list[bytes]) -> bool:
+        """Append all lines; return False if the main process must do that instead."""
         slot = self._slots.find(self._tag)
         if slot is None or not (slot.try_lock() or slot.wait_for_lock(LOCK_SECONDS_MAX)):
             return False
@@ -146,7 +158,7 @@ class _File:
         if written == len(data):
             if tail is not None:
                 slot.tail = tail
-        elif written and not take_back(self._descriptor, written):
+        elif written and not take_back(self._descriptor, written):  # A partial write could not be cut off again.
             return False  # The slot stays WRITING, so the main process ends the partial line.
         slot.state = WRITTEN
         return written == len(data)

@@ -1,7 +1,12 @@
-"""The share of strangers: accounts without a binding that have not proved a name, and their orders.
+"""Counts new ACME accounts and orders towards their limits, and keeps strangers from locking out other clients.
 
-Anybody can fill that share, so a new account or order displaces the oldest one without a proof. The first proof promotes an
-account and its order to a share of their own. Records of an earlier release or of an import are never displaced.
+Accounts and their orders form groups, and each group has its own limits, its *share* (`limits.py`). A *stranger* is an
+account in the group `UNBOUND`. It has no external account binding, so anybody can register it, and it has no *proof* yet: it
+has not passed a challenge for a name.
+
+Anybody can fill the strangers' share, so a new account or order displaces the oldest one without a proof. The first proof
+*promotes* an account and its order to the group `PROVEN`, if that has room. Only the records in the lists of `arrivals.py`
+are displaced, so those of an earlier release or of an import never are.
 """
 
 from conclave.engines.pki.acme import cleanup, limits
@@ -76,6 +81,7 @@ def _has_earlier_proof(storage: Storage, account: Account) -> bool:
 
 
 def _make_room(ctx: MountContext, usage: Usage) -> None:
+    """Remove the oldest orders without a proof until `usage` fits into the strangers' share, or none is left."""
     for _ in range(usage.names):  # Each order frees at least one name.
         if not limits.excess(ctx.storage, UNBOUND, usage):
             return

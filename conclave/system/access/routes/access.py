@@ -1,4 +1,12 @@
-"""sys/access/who, sys/access/show and sys/policies/access: who can do what. Vault and OpenBao lack them."""
+"""sys/access/who, sys/access/show and sys/policies/access: who can do what. Vault and OpenBao lack them.
+
+    access/who        all who may make a request, by any route with the same effect (`who.py`)
+    access/show       all that one person or application has (`show.py`)
+    policies/access   the policies with a rule for a request, and the records that name them (`survey.py`)
+
+These modules are imported lazily, so each handler first awaits `load_modules`, which imports them in a thread. They read
+through a `Reader`, which hides the records that the client may not read, and collects notes on what the answer lacks.
+"""
 
 from typing import Annotated, Final
 
@@ -68,7 +76,7 @@ class AccessOperations:
 
 
 async def _object(ctx: RequestContext, reader: Reader, body: Access) -> Object:
-    """Return the object of a question, and note how the question may be mistaken."""
+    """Return the request that the client asks about, with its equivalent routes. Warn if the path looks like a mistake."""
     if len(body.path) > SURVEYED_PATH_CHARACTERS_MAX:
         raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
     found = await object_of(reader, body.path, body.operation or "read")
@@ -82,7 +90,7 @@ async def _object(ctx: RequestContext, reader: Reader, body: Access) -> Object:
     looks_like_folder = path.endswith("/") and not request.operation.is_listing
     if looks_like_pattern or looks_like_folder:
         reader.note("The path counts as one name, not as a folder or a pattern. Others may have access below it.")
-    elif found.doubt:
+    elif found.doubt:  # a sentence that says why the path may be wrong
         ctx.warn(found.doubt)
         if found.is_mistake:  # Otherwise it may be a question about a future object, and the answer is complete.
             reader.note(found.doubt)
@@ -103,7 +111,9 @@ async def _survey(ctx: RequestContext, body: Access) -> Response:
     await load_modules("conclave.system.access.survey", "conclave.system.access.who")
     reader = await Reader.open(ctx)
     request = (await _object(ctx, reader, body)).request
-    return Response(await Survey(reader, request).run() | {"checked": judged_routes(request, [request])})
+    data = await Survey(reader, request).run()
+    # Unlike `access/who`, a survey judges only the route that the client has named.
+    return Response(data | {"checked": judged_routes(request, routes=[request])})
 
 
 async def _show(ctx: RequestContext, name: str) -> Response:

@@ -1,8 +1,13 @@
 """The status of an archive on the active node. Source of the `snapshot` fields: Vault's API page "snapshot-auto".
 
-A *period* is a base snapshot with the segments that name it, and restores one range of times. A *survey* finds the periods
+An *archive* is a continuous backup. Its *writer* (`writer.py`) stores *bases*, which are full snapshots, and *segments*,
+which are batches of the writes in between. A *reset* is a base that does not follow from the earlier segments, as after a
+loss. The other bases are *regular*.
+
+A *period* is a base with the segments that name it, and restores one range of times. A *survey* finds the periods
 from a listing of the archive (`upkeep.py`). Between two surveys, the writer adds the segments that it stores. The status
-*offers* the times of these periods as restorable, unless their base is unreadable or the writer is paused.
+*offers* the times of these periods as restorable, unless their base is unreadable or the writer is paused. Times that were
+promised, but cannot be restored, are a *gap*.
 
 Several parts of a writer report into one `Status`. Each has its own key in `faults`, so that none ends another's fault:
 
@@ -44,19 +49,23 @@ class Status(Struct):
     Attributes:
         pause: why nothing is written; empty while the writer runs.
         faults: the present failure of each kind of work; empty if it succeeds.
+        consecutive_errors: the failed steps since the writer last had no fault.
         head: the last stored segment.
-        mark: for the settings; None while the archive may be empty.
+        mark: names a stored segment in the settings, so that an emptied archive is noticed; None while it may be empty.
         highest: a segment of the highest generation at the last survey. After a loss, it can lie before `head`.
         periods: the restorable ones at the last survey; None before the first.
         written: the periods that have grown since then, by the names of their bases.
         unreadable: the errors of the bases that cannot be read, by their names.
         lost_base: the newest base at that survey, if its period was not whole.
-        lost_since_ns: the start of lost times before the oldest one.
+        lost_since_ns: the start of the lost periods that precede the oldest restorable one; 0 if there are none.
+        saving_since_ns: the start of the running upload of a base; 0 if there is none.
         last_save_ns: the start and the end of this writer's last upload of a base.
+        verified_ns: when this writer last verified a base.
         warnings: of the last survey.
         listed_seconds: each object was listed at this monotonic time, or later; None before the first full listing.
         is_requested: whether a client has read the status during this round of listings, which speeds that up.
-        inherited_retention: the result of `retention.inherited_retention`.
+        inherited_retention: an interval in seconds and a number of bases that keep as much as the archive's previous owner
+            did; None if the settings do that already (`retention.py`).
     """
 
     settings: ArchiveSettings
@@ -101,9 +110,12 @@ class Status(Struct):
             written: a copy of `self.written` from the survey's start. The survey replaces these periods, but segments that
                 were stored while it ran stay on offer.
         """
-        if not periods:  # The next reset records it.
+        if (
+            not periods
+        ):  # All is lost. Remember the first promised time, which the next reset stores as the start of its gap.
             lost_since_ns = self.first_promised_ns or lost_since_ns
-        elif self.settings.is_append_only:  # A lifecycle expires a base before its segments.
+        elif self.settings.is_append_only:
+            # The bucket's lifecycle rule deletes old objects, and a base before its segments. Those are no sign of a loss.
             lost_since_ns = 0
         self.periods = periods
         self.lost_since_ns = lost_since_ns
@@ -128,7 +140,7 @@ class Status(Struct):
 
     @property
     def first_promised_ns(self) -> int:
-        """The oldest time, or the start of a gap before it."""
+        """The oldest restorable time, or the start of a gap before it; 0 if there is neither."""
         offered = self._offered()
         gap_since_ns = offered[0].base.gap_since_ns if offered else 0
         times_ns = (self.oldest_ns, self.lost_since_ns, gap_since_ns)
@@ -136,12 +148,16 @@ class Status(Struct):
 
     @property
     def last_verified_ns(self) -> int:
+        # A regular base is verified before a segment names it. So its date counts until this writer has verified a base.
         regular = (it.base.since_ns for it in self._offered() if not it.base.is_reset)
         return self.verified_ns or max(regular, default=0)
 
     @property
     def gaps(self) -> list[tuple[int, int]]:
-        """The times before the newest that cannot be restored. Without segments, none is promised."""
+        """The ranges before the newest time that cannot be restored, each as its start and its end.
+
+        An archive without a sync interval promises only the times of its bases, so it has no gaps.
+        """
         if not self.settings.sync_interval_seconds:
             return []
         times = Times(self._offered())

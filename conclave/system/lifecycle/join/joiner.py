@@ -6,7 +6,7 @@ this node a member. With several nodes in `retry_join`, the first one that respo
 challenge comes with the encrypted unseal key, and the node's key service replaces the shares.
 
 The node has joined when its state arrives and it reaches the leader, which needs the cluster ports in both directions. Until
-then, each failure is the condition `join`.
+then, the node's health shows the last failure as the *condition* `join`, which is a failing check (`cluster/health.py`).
 
 `system/lifecycle/join/requests.py` has the HTTP requests; `core/seal/join_proofs.py` verifies the proof.
 """
@@ -71,18 +71,20 @@ class Joiner:
         seal_type: of this node's configuration; the cluster must have the same.
 
     Attributes:
-        on_contacted: called when a cluster has responded and this node should keep trying to join it.
+        contacted: the cluster that has responded; None before that.
+        on_contacted: called when a cluster may have responded, and this node should keep trying to join it. It wakes the
+            automatic seal, which can then join without shares.
     """
 
     def __init__(self, node_id: str, node: LocalNode, may_join: Callable[[], bool], seal_type: str) -> None:
         self.contacted: ContactedCluster | None = None
         self.on_contacted: Callable[[], None] = lambda: None
         self._seal_type = seal_type
-        self._retried: tuple[Sequence[JoinTarget], bool] | None = None
+        self._retried: tuple[Sequence[JoinTarget], bool] | None = None  # the arguments of the last `retry`
         self._node_id = node_id
         self._node = node
         self._may_join = may_join
-        self._completing: asyncio.Task[None] | None = None
+        self._completing: asyncio.Task[None] | None = None  # after the admission, waits for the state and the leader
         self._retrying: asyncio.Task[None] | None = None
 
     @property
@@ -91,7 +93,7 @@ class Joiner:
         return self._retrying is not None and not self._retrying.done()
 
     async def begin(self, targets: Sequence[JoinTarget], *, is_voter: bool, keep_trying: bool) -> None:
-        """Contact a cluster; see `Joining.begin`."""
+        """Contact a cluster; see `Joining.begin` in `system/lifecycle/joining.py`."""
         try:
             await self._contact(targets, is_voter=is_voter)
         except JoinFailed as error:
@@ -136,6 +138,7 @@ class Joiner:
             try:
                 challenge = await requests.fetch_challenge(target, self._node_id)
             except JoinFailed as error:
+                # Each reason must tell which node it is about.
                 is_named = not target.leader_api_address or target.leader_api_address in str(error)
                 reasons.append(str(error) if is_named else f"{target.leader_api_address}: {error}")
                 continue
@@ -192,6 +195,7 @@ class Joiner:
     async def _request_admission(
         self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
     ) -> tuple[bytes, JoinTicket]:
+        """Return this node's new private key as PEM, and the leader's ticket with the certificate for it."""
         challenge = await requests.fetch_challenge(target, self._node_id)
         if challenge.needs_tls:
             target = target.over_tls()
@@ -208,12 +212,12 @@ class Joiner:
 
     async def resume(self) -> None:
         """Keep reporting a missing state, if this node was admitted before its start."""
-        store = self._node.store
-        if not (store.applied[0] or store.is_corrupt) and len(self._node.membership.peers()) > 1:
+        awaits_first_state = not (self._has_state() or self._node.store.is_corrupt)
+        if awaits_first_state and len(self._node.membership.peers()) > 1:
             await self._complete()
 
     async def await_outcome(self) -> None:
-        """Wait until this admitted node has joined, or has the condition."""
+        """Wait until this admitted node has joined, or its health reports why it has not."""
         if self._completing is not None and not self._node.health.message(Check.JOIN):
             await asyncio.wait([self._completing], timeout=CONNECT_SECONDS + 2 * POLL_SECONDS)
 
@@ -221,13 +225,18 @@ class Joiner:
         """End the condition: a step has succeeded, or this node has got a state in any way."""
         self._report("")
 
+    def _has_state(self) -> bool:
+        applied_index, _ = self._node.store.applied
+        return applied_index != 0
+
     async def _complete(self) -> None:
+        """Wait until this node has a state and reaches the leader. After `CONNECT_SECONDS`, report what is missing."""
         replica = self._node.replica
         clock = asyncio.get_running_loop().time
         deadline = clock() + CONNECT_SECONDS
         while replica.node_state is not NodeState.REMOVED:
             discovery = self._node.membership.discovery
-            if self._node.store.applied[0] and (discovery is None or discovery.reaches_leader()):
+            if self._has_state() and (discovery is None or discovery.reaches_leader()):
                 log.info("joined", extra={"cluster_id": self._node.membership.cluster_id})
                 break
             if clock() >= deadline:

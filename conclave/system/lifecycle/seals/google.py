@@ -1,4 +1,8 @@
-"""`seal "gcpckms"`: a symmetric key in Google Cloud KMS, through Google's library and its REST transport."""
+"""`seal "gcpckms"`: a symmetric key in Google Cloud KMS, through Google's library and its REST transport.
+
+This automatic seal lets the key service encrypt and decrypt the unseal key. `BlockingService` (`sdk/seals.py`) calls the
+blocking methods in a thread.
+"""
 
 import json
 import warnings
@@ -14,7 +18,7 @@ from conclave.storage.barrier.seal import StoredKey
 
 
 class GoogleKms(BlockingService):
-    """One crypto key. The name of its primary version is the key id."""
+    """One crypto key. Google encrypts with its primary version, whose name is stored as the key id."""
 
     def __init__(self, block: GoogleSeal) -> None:
         self._block = block
@@ -40,17 +44,20 @@ class GoogleKms(BlockingService):
         return bytes(response.plaintext)
 
     def _client(self) -> Any:
-        kind = kms_v1.KeyManagementServiceClient
+        client_class = kms_v1.KeyManagementServiceClient
         options = {"api_endpoint": self._block.endpoint or None}
-        if not self._block.credentials:
-            return kind(transport="rest", client_options=options)
-        return kind.from_service_account_info(
+        if not self._block.credentials:  # The library finds its default credentials.
+            return client_class(transport="rest", client_options=options)
+        return client_class.from_service_account_info(
             _account(self._block.credentials), transport="rest", client_options=options
         )
 
 
 def _account(credentials: str) -> dict[str, Any]:
-    """Read a service account's key. Other tools also accept the JSON itself in GOOGLE_CREDENTIALS."""
+    """Read a service account's key from a path, or from a reference with `file://` or `env://`.
+
+    The value may also be the key's JSON itself, because other tools accept that in GOOGLE_CREDENTIALS.
+    """
     is_path = not credentials.startswith(("{", "file://", "env://"))
     try:
         account = json.loads(secret_text(f"file://{credentials}" if is_path else credentials, "credentials"))

@@ -1,7 +1,8 @@
-"""What the cluster may have before an import.
+"""Checks that this cluster has no data in the way of an import of Vault's or OpenBao's snapshot.
 
-Its tokens, shares and audit devices stay in force, and so does everything else that the snapshot does not touch. Anything
-that the import would overwrite or mix with rejects it as a whole. Each step adds its obstacles, and one message names them.
+The cluster's tokens, key shares and audit devices stay in force, and so does everything else that the snapshot does not
+touch. An object that the import would overwrite or mix with is an *obstacle*, and a single one prevents the whole import.
+Each step of the import (`translation.py`) adds the obstacles that it finds, and one message names them.
 """
 
 from typing import Final
@@ -21,7 +22,7 @@ class Obstacles:
     """Collects the objects of the cluster that are in the way."""
 
     def __init__(self) -> None:
-        self._found: dict[str, None] = {}
+        self._found: dict[str, None] = {}  # a set that keeps its order
 
     def add(self, name: str) -> None:
         """Add an object: "the policy app"."""
@@ -52,6 +53,7 @@ def find_identities_and_roles(run: Import, obstacles: Obstacles) -> None:
             obstacles.add(name)
     if view.mount_storage(identity.uuid).exists("oidc/"):
         obstacles.add("the records below identity/oidc")
+    # A token role is in the way only if the snapshot has one with the same name.
     for name in view.mount_storage(token.uuid).list("role/"):
         if run.source.get(f"sys/token/roles/{name}") is not None:
             obstacles.add(f"the token role {name}")

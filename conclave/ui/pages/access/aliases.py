@@ -1,4 +1,8 @@
-"""The aliases of entities and of external groups: their names at auth methods."""
+"""The aliases of entities and of external groups: their names at auth methods.
+
+The pages of entities and groups (`identities.py`) have a form that adds an alias, and an action that removes one. A *record*
+is the entity or group of such a page, and its *kind* tells which of the two it is.
+"""
 
 from contextlib import suppress
 
@@ -28,6 +32,7 @@ class AliasForm(Form):
     @classmethod
     async def fetch(cls, ctx: PageContext) -> AliasForm:
         """Return the form, with the auth methods that the token sees."""
+        # Prefer the whole table of auth methods. A token that may not read it gets the mounts that the interface shows it.
         can_list = (await ctx.api.permissions(["sys/auth"])).allows("sys/auth", "read")
         table = await ctx.api.try_read("sys/auth") if can_list else None
         mounts = await ctx.mounts.all("auth") if table is None else mounts_of({"auth": table, "secret": {}})
@@ -42,7 +47,7 @@ class AliasForm(Form):
         accessor = self.accessors.get(values["auth_method"])
         if accessor is None:
             self.reject(InvalidRequest("there is no such auth method"), "auth_method")
-        elif owner := await _owner(ctx, name, accessor):  # the API would take the alias away from it
+        elif owner := await _owner(ctx, name, accessor):  # The API would take the alias away from its owner.
             self.reject(InvalidRequest(f"this alias belongs to {owner}"), "alias")
         else:
             body = {"name": name, "mount_accessor": accessor, "canonical_id": record["id"]}
@@ -67,6 +72,7 @@ async def _owner(ctx: PageContext, name: str, accessor: str) -> str:
         body = {"alias_name": name, "alias_mount_accessor": accessor}
         record = (await ctx.api.write(f"identity/lookup/{kind.name}", body)).data
         return filters.known_as(record) if record else ""
+    # The token may not use the lookup, so search the listing instead.
     with suppress(PermissionDenied):
         for _, summary in await identities.summaries_of(ctx, kind, search=name, is_whole=True):
             for alias in identities.aliases_of(summary):

@@ -1,4 +1,8 @@
-"""database: new credentials with their lease, and the passwords of static roles."""
+"""The pages of a database mount: new credentials with their lease, and the passwords of static roles.
+
+A `Collection` is a directory of the mount, and an `Item` is one role or connection in it. A `Use` is an operation with an
+item, such as getting credentials. `item_for` raises unless the token may make that use (`items.py`).
+"""
 
 import datetime as dt
 import time
@@ -24,6 +28,7 @@ CONNECTIONS: Final = Collection("config", "connection")
 ROLES: Final = Collection("roles", "role", (GENERATE,))
 STATIC_ROLES: Final = Collection("static-roles", "static role", (SHOW, ROTATE))
 _ACCOUNT: Final = "The database account "
+"""Starts the name of a *dependent*: credentials that a sign-out would revoke, so that the sign-out page warns of them."""
 
 
 class Lease(NamedTuple):
@@ -32,7 +37,7 @@ class Lease(NamedTuple):
     id: str
     username: str
     expires_at: float
-    address: str = ""
+    address: str = ""  # of the lease's own page; empty if the token may not look the lease up
     can_renew: bool = False
     can_revoke: bool = False
 
@@ -71,7 +76,9 @@ async def revoke(ctx: PageContext, name: str) -> Response:
 
 
 def _lease_paths(verb: str, lease_id: str) -> list[str]:
-    """Return a path for all leases and one for this lease, because policies grant either all or those below a prefix.
+    """Return the two API paths that renew or revoke a lease: one that takes its id in the body, and one that ends in the id.
+
+    A policy may grant only one of them: the first for all leases, or the second for those below a prefix.
 
     The leading slash tells `Rights` that a path is not below the mount.
     """
@@ -92,7 +99,8 @@ async def _show_lease(ctx: PageContext, item: Item, reply: Reply, username: str)
     lease = Lease(reply.lease_id, username, time.time() + reply.lease_duration)
     renewals = _lease_paths("renew", lease.id)
     revocations = _lease_paths("revoke", lease.id)
-    with suppress(RequestError):  # No failure may cost the password, which exists only in this response.
+    # A new password exists only in this response. So the page must appear even if the rights cannot be read.
+    with suppress(RequestError):
         rights = await Rights.of(ctx, ["/sys/leases/lookup", *renewals, *revocations])
         lease = lease._replace(
             address=ctx.url(f"sys/leases/lookup/{lease.id}") if rights.allows("/sys/leases/lookup", "update") else "",
@@ -124,7 +132,9 @@ async def _show_static_role(ctx: PageContext, name: str, use: Use) -> Response:
     item, _ = await item_for(ctx, STATIC_ROLES, name, use)
     # Prefer the role's record to its credentials, so that the audit log shows a read of the password only on request.
     account = item.record
-    if not account and SHOW.label in item.links:
+    may_read_credentials = SHOW.label in item.links
+    if not account and may_read_credentials:
+        # The page does not show the password from this read. `masked` keeps reports from counting the read as a use.
         account = await ctx.api.masked().read(f"{ctx.mount.path}static-creds/{name}")
         del account["password"]
     return ctx.render(

@@ -1,5 +1,9 @@
 """One HTTP connection: reads requests and writes responses, one after another.
 
+A request's *head* is its request line and its headers. API requests go directly to the core's *handler* (`handler.py`).
+Streams, pages and preflight requests go to a Starlette *application*, through the ASGI *bridge* (`asgi_bridge.py`), after
+their head was read. A subscription to events keeps its connection (`streaming.py`).
+
     IDLE ── head and body received ───────────▶ RESPONDING ── response sent ──▶ IDLE
     IDLE ── head received ──▶ RECEIVING ── body received ──▶ RESPONDING
 
@@ -15,9 +19,7 @@ Within a state, the attributes that are set tell what the connection waits for:
     LINGERING                          a rejected client to stop sending
 
 Pure functions interpret requests and build responses (`protocol/head.py`, `protocol/body.py`, `protocol/translate.py`,
-`protocol/envelope.py`). API requests are served here, on the direct path; streams, pages and preflight requests go to
-the ASGI bridge (`asgi_bridge.py`) after their head was read. A subscription keeps its connection (`streaming.py`).
-This module handles the connection itself:
+`protocol/envelope.py`). This module handles the connection itself:
 
 * Bytes after the current request wait for its response; their amount is limited by pausing the reading.
 * `sweep`, called once a second, times out incomplete messages, late responses and idle connections, so requests need no
@@ -78,7 +80,7 @@ log = logging.getLogger(__name__)
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
 """The minimum average speed of a body, once the time limit for any message has passed."""
 STALL_SECONDS_MAX: Final = 30
-"""How far a body in memory may fall behind that speed, however fast it was before. This ends silence, and a trickle."""
+"""How far a body in memory may fall behind that speed. So a client that starts fast cannot then stop, or send very slowly."""
 LARGE_BODY_BYTES: Final = 1 << 20
 """Each processing step of a larger body takes milliseconds, so other requests run between the steps."""
 PIPELINED_BYTES_MAX: Final = 256 * 1024
@@ -86,7 +88,7 @@ PIPELINED_BYTES_MAX: Final = 256 * 1024
 LINGER_SECONDS_MAX: Final = 30
 """How long a rejected client may continue to send."""
 LINGER_QUIET_SECONDS_MAX: Final = 2
-"""How long it may be silent before it is disconnected."""
+"""How long a rejected client may be silent before it is disconnected. After that long, an incomplete body counts as idle."""
 
 _CLOSE: Final = b"connection: close\r\n"
 _KEEP: Final = b"connection: keep-alive\r\n"
@@ -109,7 +111,11 @@ _IDLE, _RECEIVING, _RESPONDING, _STREAMING, _LINGERING = State  # A global is fa
 
 
 class _Selected(Struct, frozen=True):
-    """The audited and the passed headers of a request, with the rules that have selected them."""
+    """The headers of a request that go into the audit log, and those that are passed to engines.
+
+    `audited_names` and `passed_names` are the objects of the HTTP settings that have selected these headers. The selection is
+    reused as long as the settings still have the very same objects.
+    """
 
     audited_names: object
     passed_names: object
@@ -133,22 +139,23 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._skipped_certificates = False  # the listener can request client certificates, but this handshake has not
 
         self._received = b""  # unread bytes, or an incomplete head
+        # The last parsed header block, and the three values that are derived from it.
         self._known: Headers | None = None
-        self._request_headers = RequestHeaders()  # of `_known`
-        self._selected: _Selected | None = None  # of `_known`
-        self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
+        self._request_headers = RequestHeaders()
+        self._selected: _Selected | None = None
+        self._client = ("", 0)  # the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
         self._collected: Collected | None = None  # unless the body goes to the ASGI bridge
-        self._held_bytes = 0  # size of the unfinished message
+        self._held_bytes = 0  # size of the unfinished message, as `_hold` has counted it
 
         self._request: Request | None = None  # the current request
         self._bridge: AsgiBridge | None = None  # if it serves the current request
         self._streaming: Streaming | None = None
         self._began_seconds = time.perf_counter()  # of the current request, or of the pause after it
-        self._is_surplus = False  # accepted beyond the limit (`load/capacity.py`)
-        self._method = b""
+        self._is_surplus = False  # accepted beyond the limit of connections (`load/capacity.py`)
+        self._method = b""  # of the current request; empty if its head is malformed
         self._is_last = False  # the connection closes after the current response
-        self._added: HeaderList = ()  # headers added to the response
+        self._added: HeaderList = ()  # the CORS headers for the current response
 
         self._is_advancing = False
         self._is_half_closed = False  # the client has finished sending, and still waits for responses
@@ -161,7 +168,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
-        if isinstance(peer, (tuple, list)) and not self._remote[0]:
+        remote_host, _ = self._remote  # It is not empty if `set_client` was already called.
+        if isinstance(peer, (tuple, list)) and not remote_host:
             self.set_client((str(peer[0]), int(peer[1])))
         certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
         self._certificates = certificates or ()
@@ -255,6 +263,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     @override
     def idle_since(self) -> float:
+        # Near the limit of connections, `load/capacity.py` closes those that have been idle longest; infinity means "in use".
+        # A surplus connection counts as idle even while it receives a body, or has not sent all of a response.
         if self._body is not None:
             is_idle = self._is_surplus or (self._is_reading and self._quiet_seconds > LINGER_QUIET_SECONDS_MAX)
         else:
@@ -359,7 +369,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._read_request_headers(head.headers)
         self._method = head.method
         self._is_last = head.headers.is_last
-        if self._context.update_rules is not None:
+        if self._context.update_rules is not None:  # Only a worker has this hook, which refreshes its HTTP settings.
             self._context.update_rules()
         parsed = self._translate(head)
         if parsed is None:
@@ -377,6 +387,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         return True
 
     def _take_no_head(self, fault: Fault | None) -> None:
+        """Reject a malformed head. Without a `fault`, the head is only incomplete, and waits for more bytes."""
         if fault is not None:
             self._method = b""
             self._added = ()
@@ -422,6 +433,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             )
             if request.path in SPECIAL_PATHS and is_special(request):
                 return None
+            # With `new_token`, only the token differs from `_known`, so `_request_headers` has an earlier request's token.
             if head.new_token:
                 request.token = head.new_token.decode()
             if head.headers.body_bytes:
@@ -442,7 +454,10 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         return request
 
     def _select(self, headers: Headers) -> _Selected:
-        """Select headers by the current rules. Later requests share the result, unless it contains the token."""
+        """Select headers by the current rules. Later requests share the result, unless it contains the token.
+
+        The token can change while `_known` stays the same object (`Head.new_token`).
+        """
         rules = self._context.rules
         audited = audited_headers_of(headers, rules.audited_headers) if rules.audited_headers else {}
         passed = headers.decoded(rules.passed_headers)
@@ -468,7 +483,11 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     # -- bodies in several pieces --
 
     def _begin_body(self, headers: Headers, parsed: Request | HttpResponse, data: bytes) -> None:
-        """Wait for the rest of a body; not for a large one if the response is already known."""
+        """Start to collect a body, of which `data` has arrived.
+
+        If `parsed` is a response, the head has already decided the outcome. A small body is still read, so that the
+        connection stays usable. The response is sent at once if the body is large, or the client waits for "100 Continue".
+        """
         if isinstance(parsed, HttpResponse) and (headers.expects_continue or headers.body_bytes > SMALL_BODY_BYTES):
             self._reject(parsed)
             return
@@ -517,6 +536,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         assert self._collected is not None, "a body belongs to a request"
         parsed = self._collected.parsed
         body = bytes(self._collected.data)
+        # Whether the body's JSON values were already checked against their limits as they arrived.
         is_counted = self._collected.count is not None
         self._drop_body()
         if len(body) > LARGE_BODY_BYTES:
@@ -532,7 +552,11 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._advance()
 
     def _hold(self, length: int) -> bool:
-        """Count the bytes of an unfinished message; return False if it was rejected to make room."""
+        """Count the bytes of an unfinished message; return False if it was rejected to make room.
+
+        All connections share one limit. Above it, `resize` calls `evict` on some of them, possibly on this one. That sets
+        `_held_bytes` to 0 before `resize` returns.
+        """
         before, self._held_bytes = self._held_bytes, length
         self._context.unfinished.resize(self, before, length)
         return self._held_bytes == length
@@ -565,7 +589,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if request.stream is not None and isinstance(outcome, Response) and outcome.download is not None:
             self._begin_stream(request, outcome)
             return
-        if self._request is not request:
+        if self._request is not request:  # It has timed out, or was dropped.
             return
         began_seconds, self._began_seconds = self._began_seconds, time.perf_counter()
         self._context.metrics.handle_request.observe((self._began_seconds - began_seconds) * 1e3)
@@ -624,7 +648,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         body = b"" if self._method == b"HEAD" else response.body
         if self._is_last:
             head += _CLOSE
-        elif self._known is not None and self._known.is_old:
+        elif self._known is not None and self._known.is_old:  # HTTP/1.0 would close the connection by default.
             head += _KEEP
         try:
             if len(body) <= LARGE_BODY_BYTES:
@@ -708,8 +732,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._is_last = True
             self.read(wants_more=True)
         has_tls = self.transport.get_extra_info("sslcontext") is not None
-        rejection = self._request_headers.rejection
-        caller = Caller(self._client, self._certificates, head.headers, rejection, has_tls, self._hold)
+        rejection = self._request_headers.rejection  # of an invalid header
+        caller = Caller(self._client, self._certificates, head.headers, rejection, has_tls, hold=self._hold)
         self._bridge = _BRIDGES[_ASGI](context, caller, self._bridge_done)
         self._bridge.begin(head, self, is_last=self._is_last)
         self._feed_bridge(piece, body)
@@ -729,6 +753,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._state = _IDLE
         self._seconds = 0
         self._advance()
+
+    # -- `ClientStream`: the methods that the bridge may call --
 
     @override
     def write(self, data: bytes) -> None:

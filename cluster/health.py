@@ -19,7 +19,7 @@ NO_LEADER: Final = (
 
 
 class Condition(Struct, array_like=True, frozen=True):
-    """A check that fails. Sent: new fields go last, and a newer member may send an unknown name."""
+    """A check that fails. It is sent to other members, so new fields go last. A newer member may send an unknown name."""
 
     name: str
     severity: Severity
@@ -56,7 +56,7 @@ class Health:
             return
         self._messages[check.label] = message
         conditions = []
-        for node_check in NODE_CHECKS:
+        for node_check in NODE_CHECKS:  # The table lists the worst first.
             failure = self.message(node_check)
             if failure:
                 conditions.append(Condition.of(node_check, failure))
@@ -87,7 +87,12 @@ class LeaderWatch:
         self._missing_since: float | None = None
 
     def observe(self, now: float, *, is_connected: bool, finding: str = "") -> None:
-        """Note the state of the connection, at a time of the monotone clock. A `finding` is reported at once."""
+        """Note the state of the connection, at a time of the monotone clock.
+
+        Args:
+            finding: the message for a problem that the caller has already identified, such as a member whose release is
+                too old. It is reported at once, in place of `NO_LEADER`. Empty if there is none.
+        """
         if is_connected:
             self._missing_since = None
         elif self._missing_since is None:

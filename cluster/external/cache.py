@@ -1,5 +1,11 @@
 """Keeps a node's state up to date: from the store's checkpoint and log, and from the batches that the leader sends.
 
+With an external store, a node's state is only a cache of that store. The store holds the log in *batches* of entries, a
+*checkpoint* (a copy of the state at one index), and the *head*, a record that says where the log ends (`records.py`).
+
+The leader also sends committed batches directly (`offer`). Such a batch is *early* if entries before it are still missing.
+It then waits until `catch_up` has read these from the store.
+
 Rules enforced here:
 
 * Entries are applied in order, once, and only if they are committed.
@@ -35,6 +41,8 @@ REPLAYED_BYTES: Final = 32 << 20
 """Applied entries stay in memory until they are flushed. So a replay is at most twice this far ahead of the flush."""
 FLUSH_SECONDS_MAX: Final = 5.0
 """How long a replay waits for a flush. A node whose disk is full goes on, and reports the fault."""
+_NO_PROGRESS: Final = b""
+"""An installer can store its progress, to resume an interrupted installation. This module always starts again instead."""
 
 
 class Outdated(Exception):
@@ -49,7 +57,7 @@ class Cache:
 
     Attributes:
         cluster_id: of the applied entries; empty without any.
-        term: of the last one; None if that is unknown.
+        term: of the last applied entry; None if that is unknown.
     """
 
     def __init__(
@@ -68,7 +76,8 @@ class Cache:
     @property
     def index(self) -> int:
         """The index of the last applied entry."""
-        return self._machine.applied[0]
+        index, _term = self._machine.applied
+        return index
 
     def offer(self, head: Head, batch: Batch) -> None:
         """Apply a batch that was committed with a head, at once or when the entries before it have been applied."""
@@ -93,7 +102,7 @@ class Cache:
         self._apply_early()
         if self.index < index:
             missing = self.index + 1
-            await self._check_current(head)
+            await self._check_current(head)  # The gap is no damage if the store has changed since this head was read.
             raise Corrupt(f"the store lacks entry {missing} of the log")
 
     async def clear(self) -> None:
@@ -102,23 +111,25 @@ class Cache:
 
     async def _replay(self, head: Head, index: int) -> None:
         """Apply the stored batches up to an index, or to the first gap."""
+        # After each portion of `REPLAYED_BYTES`, this waits until the previous portion is flushed. So one portion can be
+        # flushed while the next one is applied.
         size_bytes = 0
-        flushing_index = 0
+        previous_portion_end = 0
         async for batch in self._stored.batches(self.index + 1, index):
             if batch.first_index > self.index + 1 or not head.includes(batch.last_index, batch.term):
                 return
             self.apply(head, batch)
             size_bytes += sum(map(len, batch.entries))
             if size_bytes >= REPLAYED_BYTES:
-                await self._until_flushed(flushing_index)
+                await self._until_flushed(previous_portion_end)
                 size_bytes = 0
-                flushing_index = self.index
+                previous_portion_end = self.index
             await asyncio.sleep(0)  # A long log must not block requests.
 
     async def _until_flushed(self, index: int) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FLUSH_SECONDS_MAX):
-                while self._state.applied[0] < index:  # noqa: ASYNC110  # flushes have no event
+                while self._state.applied_record.index < index:  # noqa: ASYNC110  # flushes have no event
                     await asyncio.sleep(READER_POLL_SECONDS)
 
     def _apply_early(self) -> None:
@@ -127,6 +138,7 @@ class Cache:
             if batch.first_index > self.index + 1:  # The entries before it must come from the store.
                 return
             self._early.popleft()
+            # A batch from a history that lacks this node's last applied entry is dropped.
             if head.includes(self.index, self.term):
                 self.apply(head, batch)
 
@@ -142,7 +154,9 @@ class Cache:
             for index, data in enumerate(batch.entries[first - batch.first_index :], first):
                 apply(index, term, data)
         finally:
-            if self.index >= first:  # The wrong term for an entry would look like a loss of data.
+            # Even if an entry has failed, `term` must be that of the last applied one. Otherwise the next head would not
+            # include that pair of index and term, which looks like a loss of data in the store.
+            if self.index >= first:
                 self.cluster_id = head.cluster_id
                 self.term = batch.term
         self._applied()
@@ -171,7 +185,7 @@ class Cache:
         log.info("repaired the state", extra={"source": "the store", "index": self.index})
 
     async def _extend_installed(self, head: Head, index: int) -> None:
-        """Apply the stored entries up to an index to a fetched checkpoint."""
+        """Bring the checkpoint that `_fetch` has stored up to an index, before it replaces the state in use."""
         with contextlib.ExitStack() as stack:
             # The thread itself puts the state on the stack, so that it is closed even if this task is cancelled meanwhile.
             state = await to_the_end(
@@ -195,7 +209,7 @@ class Cache:
     # -- checkpoints --
 
     async def _replace(self, head: Head, index_min: int = 0) -> None:
-        """Replace the state by a head's checkpoint, with the entries up to an index."""
+        """Replace the state by a head's checkpoint. If that ends before `index_min`, the entries up to there are added."""
         checkpoint = head.checkpoint
         log.info("loading the state", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
         self._is_loading = True
@@ -207,7 +221,9 @@ class Cache:
             self.term = None  # A failed installation may leave either state.
             await self._install()
         except Corrupt, SnapshotMismatch:
-            await self._check_current(head)  # Chunks are deleted, and overwritten if their head was never committed.
+            # The checkpoint need not be damaged. The store's chunks are deleted when a newer checkpoint replaces them, and
+            # overwritten if their head was never committed. In these cases, this call raises `Outdated` instead.
+            await self._check_current(head)
             raise
         finally:
             self._is_loading = False
@@ -216,7 +232,7 @@ class Cache:
 
     async def _fetch(self, checkpoint: Checkpoint, installer: StateInstaller) -> None:
         """Give a checkpoint's records to an installer; raise `Corrupt` if chunks are missing or damaged."""
-        await _in_thread(installer.start, b"")
+        await _in_thread(installer.start, _NO_PROGRESS)
         applied = Applied()
         records = []
         size_bytes = 0
@@ -225,11 +241,11 @@ class Cache:
             records += pairs
             size_bytes += sum(map(len, chain.from_iterable(pairs)))
             if size_bytes >= LOADED_BYTES:
-                await _in_thread(installer.put, records, b"")
+                await _in_thread(installer.put, records, _NO_PROGRESS)
                 records = []
                 size_bytes = 0
-        await _in_thread(installer.put, records, b"")
-        await _in_thread(installer.complete, applied, b"")
+        await _in_thread(installer.put, records, _NO_PROGRESS)
+        await _in_thread(installer.complete, applied, _NO_PROGRESS)
 
     async def _install(self) -> None:
         await self._machine.prepare_replacement()

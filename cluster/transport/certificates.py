@@ -64,11 +64,13 @@ def new_authority(cluster_id: str, now: dt.datetime) -> tuple[bytes, bytes]:
 
 
 def authority_with(key_pem: bytes, cluster_id: str, now: dt.datetime, *, signer_pem: bytes = b"") -> bytes:
-    """Return a certificate for an authority's key, PEM. All those of one key and cluster accept the same members.
+    """Return a certificate for an authority's key, PEM. It is self-signed, unless it is a link.
+
+    All certificates for the same key and cluster are interchangeable: they verify the same members.
 
     Args:
-        signer_pem: the key of the previous authority, for a link. Both have one name, so the link does not count towards
-            the path length (RFC 5280, section 4.2.1.9).
+        signer_pem: the key of the previous authority, for a link. The old and the new authority have the same name, so the
+            link does not count towards the path length, which is 0 (RFC 5280, section 4.2.1.9).
     """
     signer = _load_key(signer_pem) if signer_pem else None
     return _authority_certificate(_load_key(key_pem), _name(f"Conclave cluster {cluster_id}"), now, signer)
@@ -80,8 +82,10 @@ def split(pem: bytes) -> list[bytes]:
 
 
 def is_issued_by(certificate_pem: bytes, authority_pem: bytes) -> bool:
-    """Tell whether an authority has signed a certificate itself."""
-    return _is_issued_by(*map(x509.load_pem_x509_certificate, (certificate_pem, authority_pem)))
+    """Tell whether an authority has signed a certificate directly, without a link."""
+    certificate = x509.load_pem_x509_certificate(certificate_pem)
+    authority = x509.load_pem_x509_certificate(authority_pem)
+    return _is_issued_by(certificate, authority)
 
 
 def _is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
@@ -110,7 +114,10 @@ def is_authority_key(authority_pem: bytes, authority_key_pem: bytes) -> bool:
 
 
 def is_due(certificate_pem: bytes, validity: dt.timedelta, now: dt.datetime) -> bool:
-    """Tell whether a certificate has less than half of `validity` left, or is valid for longer than new ones are."""
+    """Tell whether a certificate must be renewed.
+
+    That is so if it has less than half of `validity` left, or if it is valid for longer than new ones are.
+    """
     remaining = _expiry(certificate_pem) - now
     return remaining < validity / 2 or remaining > validity + CLOCK_SKEW
 
@@ -124,6 +131,10 @@ def check_issued(
     certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes, *, known_authority_pem: bytes
 ) -> None:
     """Check that a certificate is for this key and issued by the known authority.
+
+    Args:
+        authority_pem: the authority's certificate that came with it. That may be a renewed one, so it only needs the same
+            key and name as `known_authority_pem`, which this node already trusts.
 
     Raises:
         ValueError: one of them is wrong.
@@ -154,11 +165,13 @@ def issued_to(certificate_pem: bytes, authority_pem: bytes, now: dt.datetime) ->
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound as error:
         raise ValueError("the certificate contains no member") from error
-    return _named(names.get_values_for_type(x509.UniformResourceIdentifier))
+    return _member_in(names.get_values_for_type(x509.UniformResourceIdentifier))
 
 
 def _path(certificate_pem: bytes, authority_pem: bytes) -> list[x509.Certificate]:
     """Return a member's certificate, the links that it needs, and the trusted authority; or raise ValueError."""
+    # These two errors mean a certificate of an unknown version, and a signer without the extension that marks a CA. Both end
+    # in the ValueError below. For each trusted authority, the search tries no link first, and then one more at a time.
     with contextlib.suppress(x509.InvalidVersion, x509.ExtensionNotFound):
         chain = x509.load_pem_x509_certificates(certificate_pem)[: 1 + LINKS_MAX]
         for authority in x509.load_pem_x509_certificates(authority_pem):
@@ -283,10 +296,10 @@ def peer_identity(tls: ssl.SSLObject) -> tuple[str, int]:
     """
     certificate = tls.getpeercert() or {}
     names: Any = certificate.get("subjectAltName", ())
-    return _named([str(value) for kind, value in names if kind == "URI"])
+    return _member_in([str(value) for kind, value in names if kind == "URI"])
 
 
-def _named(uris: list[str]) -> tuple[str, int]:
+def _member_in(uris: list[str]) -> tuple[str, int]:
     if len(uris) != 1 or not uris[0].startswith(SCHEME):
         raise ValueError("the certificate contains no member")
     cluster_id, separator, raft_id = uris[0].removeprefix(SCHEME).rpartition("/")
@@ -316,13 +329,13 @@ def _context(side: int, certificate_pem: bytes, private_key_pem: bytes, authorit
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=authority_pem.decode())
-    with as_file((private_key_pem + certificate_pem).decode()) as name:
+    with as_file((private_key_pem + certificate_pem).decode()) as name:  # `ssl` loads a key only from a file.
         context.load_cert_chain(name)
     return context
 
 
 def knows_issuer(context: ssl.SSLContext, certificate_der: bytes) -> bool:
-    """Tell whether an authority of a context has signed a peer's certificate itself."""
+    """Tell whether an authority of a context has signed a peer's certificate directly, without a link."""
     try:
         certificate = x509.load_der_x509_certificate(certificate_der)
     except ValueError, x509.InvalidVersion:  # OpenSSL accepts more than this parser.

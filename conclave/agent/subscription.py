@@ -1,6 +1,9 @@
 """Follows the server's events with the agent's token, as server-sent events.
 
-Events only make the agent act earlier. Its timers stay, because policies may withhold any event without a sign.
+An event tells the agent that a secret or a lease has changed, so the agent can act before its next timer. The timers still
+run, because policies may withhold any event, and the agent would not notice that.
+
+A *cursor* is a position in the server's log of events. A *follower* is a function that is called back.
 
 A stream is opened for one *scope*: the agent's token, and the subjects (paths of secrets or leases) to watch. When either
 changes, the stream is interrupted, and the next step opens another. With the same token, the new stream continues at the old
@@ -38,6 +41,10 @@ DENIED_SECONDS: Final = 3600.0
 PATTERNS_MAX: Final = 128
 QUERY_CHARACTERS_MAX: Final = 4000
 """Beyond these limits, the agent subscribes to all that its token may see. Load balancers reject long addresses."""
+_FIRST_PAUSE_SECONDS: Final = 0.1
+_OUTAGE_FAILURES_MAX: Final = 4
+"""The most failures that count during an outage. The election after the outage causes other errors, whose pause grows with
+that count up to `REFUSED_SECONDS`. Without this limit, a long outage would be followed by a long pause."""
 
 
 class _Scope(NamedTuple):
@@ -46,7 +53,9 @@ class _Scope(NamedTuple):
 
 
 class Subscription(Worker):
-    """One stream of events, which exists while there is something to watch. Its thread calls the followers.
+    """One stream of events, which exists while there is something to watch.
+
+    Its own thread repeats `step`, which blocks for as long as a stream lasts, and calls the followers.
 
     Args:
         types: patterns of event types; the first that the token may subscribe to applies.
@@ -104,7 +113,7 @@ class Subscription(Worker):
         scope = self._wanted()
         if not (scope.token and scope.subjects):
             return NEVER
-        if scope.token != self._tried_token:
+        if scope.token != self._tried_token:  # A new token may have other rights, so earlier denials no longer count.
             self._tried_token = scope.token
             self._types_left = []
             self._retry_at = 0.0
@@ -135,18 +144,20 @@ class Subscription(Worker):
         if reply.stream is None:
             raise rejection_of(reply, "GET", EVENTS_PATH + self._types_left[0])
         self._follow(reply.stream, scope)
-        self._failures += 1
-        return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX)
+        self._failures += 1  # The end of a stream counts as a failure. `_begin` resets the count when a stream starts.
+        return backoff_seconds(self._failures, _FIRST_PAUSE_SECONDS, RECONNECT_SECONDS_MAX)
 
     def _allowed_types(self) -> list[str]:
-        """Ask first, so that a token without the right leaves no denied request in the audit log."""
+        """Return the types that the token may subscribe to; all of them if it may not ask for its capabilities.
+
+        Just trying each type would leave denied requests in the audit log.
+        """
         denied = self.lacking("read", [EVENTS_PATH + each for each in self._types]) or ()
         return [each for each in self._types if EVENTS_PATH + each not in denied]
 
     def _request(self, scope: _Scope) -> Request:
         wanted = (pattern for subject in scope.subjects for pattern in subject.patterns)
-        # A secret's name may contain `*`, so each pattern is cut after its first one: `a*b` becomes the wider `a*`.
-        patterns = sorted({"".join(each.partition("*")[:2]) for each in wanted})
+        patterns = sorted({_cut_after_star(each) for each in wanted})
         query = urlencode([("path", pattern) for pattern in patterns], errors="surrogateescape")
         if len(patterns) > PATTERNS_MAX or len(query) > QUERY_CHARACTERS_MAX:
             query = "path=*"
@@ -164,9 +175,10 @@ class Subscription(Worker):
                     continue
                 for follower in self.followers:
                     follower(change)
-        except (NoResponse, Rejected) as error:  # the response to the next request has the cause, too
+        except (NoResponse, Rejected) as error:  # If the cause lasts, the next request fails, and `step` handles that.
             log.debug("the stream of events has ended", extra={"reason": type(error).__name__})
         except LookupError, TypeError, AttributeError, ValueError, ServerError:
+            # With the status 400, `_pause_after` treats this like a server without events.
             self._reader.cursor = ""
             raise Rejected("an event has an unknown format", 400) from None
         finally:
@@ -197,17 +209,17 @@ class Subscription(Worker):
             self._notice(f"the server does not offer them ({error})")
             return REFUSED_SECONDS
         log.debug("no events for now", extra={"reason": str(error)})
-        is_down = is_outage(error)
-        if is_down:  # an outage must not lengthen the pause during the election after it
-            self._failures = min(self._failures, 4)
-        return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX if is_down else REFUSED_SECONDS)
+        if is_outage(error):
+            self._failures = min(self._failures, _OUTAGE_FAILURES_MAX)
+            return backoff_seconds(self._failures, _FIRST_PAUSE_SECONDS, RECONNECT_SECONDS_MAX)
+        return backoff_seconds(self._failures, _FIRST_PAUSE_SECONDS, REFUSED_SECONDS)
 
     def _pause_after_denial(self, error: CommandError) -> float:
         if "invalid token" in str(error):
             self._auth.report_denied(self._tried_token)
             return DENIED_SECONDS  # a new token ends the pause
         del self._types_left[:1]
-        if self._types_left:
+        if self._types_left:  # The next type is tried at once.
             return 0
         self._notice_missing_right()
         return DENIED_SECONDS
@@ -221,8 +233,15 @@ class Subscription(Worker):
             log.info("polling instead of following events", extra={"reason": reason})
 
 
+def _cut_after_star(pattern: str) -> str:
+    """A secret's name may contain `*`, so a pattern is cut after its first one: `a*b` becomes the wider `a*`."""
+    start, star, _rest = pattern.partition("*")
+    return start + star
+
+
 def _widest(subjects: set[Subject]) -> frozenset[Subject]:
-    """Leave out the secrets of watched directories, so that a new one needs no new stream."""
+    """Leave out the secrets of watched directories, so that a new secret there needs no new stream."""
+    # A subject's patterns differ only in their leading namespaces, so the first one shows whether it is a directory.
     directories = [each for each in subjects if each.patterns[0].endswith("*")]
     widest = []
     for subject in subjects:

@@ -41,10 +41,12 @@ KEYS_MAX: Final = 100
 CLOCK_SECONDS: Final = 60
 """Default tolerance for clock differences."""
 LIFETIME_SECONDS: Final = 150
-"""Default validity of a token without `exp` after its start, or of one without a start before its `exp`."""
+"""The lifetime that is assumed by default if a token lacks one of its ends. Without `exp`, it expires this long after its
+start (`iat` or `nbf`). Without a start, it becomes valid this long before its `exp`."""
 
 _URL_SAFE: Final = bytes.maketrans(b"-_+/=", b"+/???")
-"""Converts URL-safe Base64 to the standard alphabet, and makes the characters that only that one has invalid."""
+"""Converts URL-safe Base64 to the standard alphabet. A token must not contain `+`, `/` or `=`, so these become the invalid
+character `?`."""
 _MALFORMED: Final = "a signed token has three parts in Base64, with dots between them"
 _UNPROVEN: Final = "no known key successfully validated the token signature"
 """Vault's words, which clients match."""
@@ -78,9 +80,9 @@ class PublicKey(Struct, frozen=True):
 
 
 class Header(Struct, frozen=True):
-    alg: str
-    kid: str | None = None
-    crit: Any = None
+    alg: str  # the algorithm of the signature
+    kid: str | None = None  # the id of the key
+    crit: Any = None  # the critical extensions, which a reader must understand
 
 
 _HEADER: Final = msgspec.json.Decoder(Header)
@@ -91,7 +93,7 @@ class SignedToken(Struct, frozen=True):
 
     header: Header
     payload: bytes
-    signed: bytes
+    signed: bytes  # the text that the signature covers: the encoded header and payload, with the dot between them
     signature: bytes
 
     @property
@@ -126,7 +128,8 @@ def read_token(text: str) -> SignedToken:
         raise BadToken("the header of the token is invalid") from None
     if header.crit is not None:
         raise BadToken("the token needs an extension that is not supported")
-    return SignedToken(header, payload, content.rpartition(b".")[0], signature)
+    signed, _, _ = content.rpartition(b".")
+    return SignedToken(header, payload, signed, signature)
 
 
 def _unpacked(part: bytes) -> bytes:
@@ -198,6 +201,7 @@ def _read_key(fields: Mapping[str, Any]) -> PublicKey | None:
     try:
         key = PyJWK(dict(fields)).key
         named = {"id": fields.get("kid") or "", "algorithm": fields.get("alg") or ""}
+        # Unlike the constructor, `convert` checks that the id and the algorithm are strings.
         return msgspec.convert({"key": key} | named, PublicKey) if isinstance(key, Key) else None
     except PyJWTError, UnsupportedAlgorithm, AttributeError, TypeError, ValueError:
         return None
@@ -207,7 +211,13 @@ def _read_key(fields: Mapping[str, Any]) -> PublicKey | None:
 
 
 class Leeways(Struct, frozen=True, array_like=True):
-    """Tolerances for times, in seconds: 0 means the default, a negative number none."""
+    """Tolerances for times, in seconds: 0 means the default, a negative number none.
+
+    Attributes:
+        clock: the tolerated difference between clocks, for all checks.
+        expiration: only for a token without `exp`: how long it is valid after its start.
+        not_before: only for a token without `nbf` and `iat`: how long it is valid before its `exp`.
+    """
 
     clock: int = 0
     expiration: int = 0
@@ -220,6 +230,7 @@ def check_times(claims: Claims, leeways: Leeways, now_seconds: float) -> None:
     Raises:
         BadToken: the token is expired, not valid yet, or has no times.
     """
+    # A missing claim is 0.
     issued = _time(claims, "iat")
     begins = _time(claims, "nbf")
     expires = _time(claims, "exp")

@@ -27,14 +27,16 @@ ALGORITHMS: Final[dict[str, type[hashes.SHA1 | hashes.SHA256 | hashes.SHA512]]] 
 DIGITS: Final = (6, 8)
 QR_PIXELS_MAX: Final = 2000
 """The largest side of a QR code."""
+_MARGIN_MODULES: Final = 4
+"""Scanners want a blank margin of this many of the code's squares on each side."""
 
 
 STORED_ALGORITHMS: Final = ("SHA1", "SHA256", "SHA512")
-"""By their numbers in Vault's records."""
+"""For importers: Vault's records store an algorithm as a number, which is its index here."""
 
 
 def secret_of(text: str) -> bytes:
-    """Return the secret in Base32 as Vault stores it, with or without padding; raises ValueError."""
+    """Decode a secret from Base32, in which Vault stores it, with or without padding; raises ValueError."""
     return base64.b32decode(text.strip().rstrip("=").upper(), padded=False)
 
 
@@ -88,12 +90,17 @@ def qr_png(text: str, pixels: int) -> bytes:
         raise InvalidRequest("the URL is too long for a QR code") from None
     if not len(modules) <= pixels <= QR_PIXELS_MAX:
         raise InvalidRequest(f"qr_size must be between {len(modules)} and {QR_PIXELS_MAX} for this key")
-    # The library scales by whole factors only, so the margin is added here. Scanners want four modules on each side.
-    scale = max(1, pixels // (len(modules) + 8))
-    rows = [b"".join(bytes([dark]) * scale for dark in row).center(pixels, b"\0") for row in modules]
-    above, odd = divmod(pixels - len(modules) * scale, 2)
-    blank = [bytes(pixels)]
-    image = blank * above + [row for row in rows for _ in range(scale)] + blank * (above + odd)
+    # A *module* is one square of the code. The library scales by whole factors only, so it cannot reach an exact size. The
+    # image is therefore built here, with one byte for each pixel (1 is dark), and the remaining pixels become its margin.
+    scale = max(1, pixels // (len(modules) + 2 * _MARGIN_MODULES))
+    code_rows = []
+    for module_row in modules:
+        scaled = b"".join(bytes([dark]) * scale for dark in module_row)
+        code_rows += [scaled.center(pixels, b"\0")] * scale
+    margin_rows = pixels - len(code_rows)
+    rows_above = margin_rows // 2
+    blank = bytes(pixels)
+    image = [blank] * rows_above + code_rows + [blank] * (margin_rows - rows_above)
     png = io.BytesIO()
     segno.writers.write_png(image, (pixels, pixels), png, border=0)  # type: ignore[attr-defined]  # not in its stubs
     return png.getvalue()

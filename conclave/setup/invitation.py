@@ -1,4 +1,7 @@
-"""Accepts an invitation on the new machine. Its secret goes only to a server with a certificate from the pinned CA.
+"""Accepts an invitation on the new machine, and returns the settings with which it can join the cluster.
+
+An *invitation* is the text that `operator invite` prints (`client/invitations.py`). It has a secret, the URLs of some
+members, and the fingerprint of their CA. The secret goes only to a server with a certificate from that CA.
 
 The cluster checks that the request comes from the invited machine: its active node connects back to that machine's API port
 and cluster port, and expects a *proof* at each (`port_proof`). No server runs here yet, so a thread listens on both ports
@@ -31,6 +34,7 @@ ACCEPT_SECONDS_MAX: Final = 30.0
 CLOCK_OFFSET_SECONDS_MAX: Final = 5
 """Members report a larger difference as a fault."""
 _ANY_HEALTH: Final = dict.fromkeys(("standbycode", "sealedcode", "haunhealthycode", "drsecondarycode"), "200")
+"""With these parameters, `sys/health` also has the status 200 on a standby, a sealed or unhealthy node, and a secondary."""
 
 
 class Admission(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,11 +42,12 @@ class Admission(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         api_addresses: URLs of the other members.
-        node_id: of a member at the invited address, which this machine replaces; or a free one, if the usual one is taken.
+        node_id: "" if the node can have its usual id, which comes from its address. Otherwise the id of the member at the
+            invited address, which this machine replaces, or a free id because another member has the usual one.
         ca_pem: "" if the members' CA is one of the system's.
         certificate_pem: "" if the cluster has its operator's own certificates.
-        seal_files: the content of public files, by setting.
-        seal_secrets: the settings that were left out, which the operator must give.
+        seal_files: for each setting of the seal that names a public file, the content of that file.
+        seal_secrets: the names of the seal's secret settings. They were left out, so the operator must give them.
         audit_chain: whether the members chain their audit log. Each leader applies its own block, so all must agree.
     """
 
@@ -59,9 +64,10 @@ class Admission(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def accept(invitation: Invitation, key: ec.EllipticCurvePrivateKey, ca_pem: str = "") -> Admission:
-    """Use an invitation, while this machine's two ports are free. Store the key first: only it can repeat this.
+    """Use an invitation, while this machine's two ports are free.
 
     Args:
+        key: this machine's key. Store it before the call: a used invitation can be used again only with the same key.
         ca_pem: the operator's own CA, for a cluster without one.
 
     Raises:
@@ -70,7 +76,7 @@ def accept(invitation: Invitation, key: ec.EllipticCurvePrivateKey, ca_pem: str 
     public_key = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
     with _proving(invitation, public_key):
         data = _ask_members(invitation, public_key, ca_pem)
-    for url in data["required_addresses"]:
+    for url in data["required_addresses"]:  # the API ports and cluster ports of the members that are alive
         _check_port(url)
     return msgspec.convert(data | {"ca_pem": data["ca_pem"] or ca_pem}, Admission)
 
@@ -80,9 +86,9 @@ def cluster_ids(members: Sequence[str], fingerprint: str, ca_pem: str) -> Iterat
     for url in members:
         settings = Settings(url, timeout_seconds=CONNECT_SECONDS_MAX)
         with suppress(ServerError, KeyError):
-            yield anonymous(settings, _trusted(settings, fingerprint, ca_pem)).fetch("GET", "sys/seal-status")[
-                "cluster_id"
-            ]
+            client = anonymous(settings, _trusted_cas(settings, fingerprint, ca_pem))
+            status = client.fetch("GET", "sys/seal-status")
+            yield status["cluster_id"]  # A sealed member has none.
 
 
 def _ask_members(invitation: Invitation, public_key: str, ca_pem: str) -> dict[str, Any]:
@@ -92,12 +98,12 @@ def _ask_members(invitation: Invitation, public_key: str, ca_pem: str) -> dict[s
         try:
             _check_port(url)
             _check_clock(settings)
-            client = anonymous(settings, _trusted(settings, invitation.fingerprint, ca_pem))
+            client = anonymous(settings, _trusted_cas(settings, invitation.fingerprint, ca_pem))
             client = client.replaced(timeout_seconds=ACCEPT_SECONDS_MAX, are_redirects_followed=True)
             fields = {"secret": invitation.secret, "public_key": public_key}
             return dict(client.fetch("POST", "sys/invitations/accept", fields)["data"])
         except Rejected as error:
-            if error.status == 400:
+            if error.status == 400:  # This refusal is the whole cluster's, so no other member is asked.
                 raise ServerError(f"The cluster refuses: {error.cause}") from error
             failures.append(f"{url}: {error.cause or error.status}")
         except ServerError as error:
@@ -105,7 +111,11 @@ def _ask_members(invitation: Invitation, public_key: str, ca_pem: str) -> dict[s
     raise ServerError("\n  ".join(["No member has accepted the invitation:", *failures]))
 
 
-def _trusted(settings: Settings, fingerprint: str, ca_pem: str) -> str:
+def _trusted_cas(settings: Settings, fingerprint: str, ca_pem: str) -> str:
+    """Return the CAs that may verify a member, in PEM; "" for those of the system.
+
+    The CA with the fingerprint is taken from `ca_pem` if it is there, and otherwise fetched from the member.
+    """
     if not fingerprint:
         return ca_pem
     try:
@@ -128,15 +138,23 @@ def _check_port(url: str) -> None:
 
 
 def _check_clock(settings: Settings) -> None:
-    """Compare without verifying the server, which a wrong clock prevents. A false response can only cause a refusal."""
+    """Raise `ServerError` if this machine's clock differs too much from a member's.
+
+    A wrong clock can make the member's certificate look invalid, so this request does not verify the server. That is safe,
+    because a forged response can only cause a refusal.
+    """
     before = time.time()
     try:
-        theirs = anonymous(settings, None).fetch("GET", "sys/health", params=_ANY_HEALTH).get("server_time_utc")
+        theirs = anonymous(settings, ca_pem=None).fetch("GET", "sys/health", params=_ANY_HEALTH).get("server_time_utc")
     except Rejected:
         return  # An unhealthy member may still forward the invitation.
     if not isinstance(theirs, int):
         return
-    for offset, side in ((before - theirs - 1, "ahead of"), (theirs - time.time(), "behind")):
+    # The member has read its clock at some moment of the request, and has cut off the fraction of a second. So these are the
+    # smallest offsets that are certain.
+    ahead_seconds = before - theirs - 1
+    behind_seconds = theirs - time.time()
+    for offset, side in ((ahead_seconds, "ahead of"), (behind_seconds, "behind")):
         if offset > CLOCK_OFFSET_SECONDS_MAX:
             raise ServerError(
                 f"This machine's clock is {offset:.0f} seconds {side} that of {settings.address}. "
@@ -149,14 +167,15 @@ def _proving(invitation: Invitation, public_key: str) -> Iterator[None]:
     """Send the proof to each connection at this machine's two ports."""
     with ExitStack() as stack:
         selector = stack.enter_context(selectors.DefaultSelector())
-        for port in (invitation.port, invitation.port + 1):
+        for port in (invitation.port, invitation.port + 1):  # the API port and the cluster port
             listener = stack.enter_context(_listen(invitation.host, port))
             listener.settimeout(0)
-            selector.register(listener, selectors.EVENT_READ, port_proof(invitation.secret, public_key, port))
+            selector.register(listener, selectors.EVENT_READ, data=port_proof(invitation.secret, public_key, port))
         stop, stopped = map(stack.enter_context, socket.socketpair())
         selector.register(stopped, selectors.EVENT_READ)
         thread = threading.Thread(target=_serve, args=(selector,), daemon=True)
         thread.start()
+        # Callbacks run in reverse order: a byte wakes the thread, the thread is joined, and then the sockets are closed.
         stack.callback(thread.join)
         stack.callback(stop.send, b".")
         yield
@@ -169,8 +188,10 @@ def _serve(selector: selectors.BaseSelector) -> None:
             if ready.data is None:
                 return
             assert isinstance(ready.fileobj, socket.socket)
-            with suppress(OSError), ready.fileobj.accept()[0] as connection:
-                connection.sendall(ready.data)
+            with suppress(OSError):
+                connection, _address = ready.fileobj.accept()
+                with connection:
+                    connection.sendall(ready.data)
 
 
 def _listen(host: str, port: int) -> socket.socket:

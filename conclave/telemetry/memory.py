@@ -1,8 +1,16 @@
 """Frees the memory that a process no longer needs: reference cycles, old cache entries, and the C library's free blocks.
 
-Python's collector counts allocations, so it may never run on a quiet node (`runtime.py`). This one goes by time. Its pause
-grows with the number of live objects. So after a long pause they are frozen, and later collections skip them. Frozen objects
-are still freed when their last reference goes.
+Python starts its garbage collector after a number of allocations, so it may never run on a quiet node (`runtime.py`). This
+module starts it by time instead:
+
+    a *check*, every 5 seconds   collects the young objects, if the memory in use has changed
+    a *round*, every minute      drops unused cache entries, and collects all objects that are not frozen
+    a *thaw*, at most hourly     unfreezes all objects and collects them, if the process has grown
+
+A collection pauses the process, for a time that grows with the number of live objects. So after a long pause, these objects
+are *frozen* (`gc.freeze`): later collections skip them. Frozen objects are still freed when their last reference goes.
+
+Memory is measured in the *blocks* of Python's allocator (`sys.getallocatedblocks`).
 """
 
 import asyncio
@@ -24,29 +32,33 @@ YOUNG_GENERATIONS: Final = 1
 CHECKS_PER_ROUND: Final = 12
 """Each round collects all generations, and drops unused cache entries."""
 PAUSE_SECONDS_MAX: Final = 0.02
+"""After a longer collection, the remaining objects are frozen."""
 THAW_CHECKS_MIN: Final = 720
 THAW_GROWTH: Final = 1.25
-"""Frozen objects may become cycles, too. They are examined at most once an hour, if the process has grown by this factor."""
+"""Frozen objects may become cycles, too. So a thaw examines them, if the process has grown by this factor since the last."""
 CACHED_BYTES_PER_BLOCK: Final = 64
-"""The growth of the caches is no reason for that long pause. This converts their size to blocks, rather too many."""
+"""Growing caches are no reason for the long pause of a thaw, so their blocks do not count as growth. This estimates these
+blocks from the caches' size. The estimate is rather too high than too low."""
 
 _trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries lack it
 
 
 async def release_memory(forget_unused: Callable[[], None]) -> None:
     """Run until cancelled; `forget_unused` drops the cache entries."""
-    # Python's memory blocks after the last collection, after the last thaw (without the caches), and at the start. A thaw
-    # unfreezes all objects, and collects them.
-    blocks = thawed_blocks = first_blocks = sys.getallocatedblocks()
+    first_blocks = sys.getallocatedblocks()
+    blocks = first_blocks  # after the last collection
+    thawed_blocks = first_blocks  # after the last thaw, without the caches
     for check in itertools.count(1):
+        # With full caches, both `decay` and a collection block the event loop for long, so they run half a period apart.
         await asyncio.sleep(CHECK_SECONDS / 2)
-        BUDGET.decay()
-        await asyncio.sleep(CHECK_SECONDS / 2)  # With full caches, each of the two is a long step.
+        BUDGET.decay()  # It drops a few random entries of each cache.
+        await asyncio.sleep(CHECK_SECONDS / 2)
         is_round = check % CHECKS_PER_ROUND == 0
         if is_round:
             forget_unused()
         cached_blocks = BUDGET.used_bytes // CACHED_BYTES_PER_BLOCK
-        if check % THAW_CHECKS_MIN == 0 and blocks > (thawed_blocks + cached_blocks) * THAW_GROWTH:
+        has_grown = blocks > (thawed_blocks + cached_blocks) * THAW_GROWTH
+        if check % THAW_CHECKS_MIN == 0 and has_grown:
             gc.unfreeze()
             blocks = _collect()
             thawed_blocks = max(first_blocks, blocks - cached_blocks)

@@ -75,16 +75,17 @@ def generate_config(call: Call) -> int:
     except ValueError as error:
         raise UsageError(f"-exec: {error}") from error
     file = call.argument(0) or "agent.hcl"
-    settings = bulk_settings(call.client.settings)
+    settings = bulk_settings(call.client.settings)  # It rejects the flags that only make sense for a single request.
     text = _HEAD.format(token_file=_quoted(str(_token_file(call, file))), vault=_vault_block(settings))
     if settings.headers or settings.ca_cert_text:
         call.warn("Warning: the file cannot hold headers or VAULT_CACERT_BYTES. Give them to the agent, too.")
-    seen: dict[str, str] = {}
+    first_contents: dict[str, str] = {}  # by the variable's name
     with doing("Error reading the secrets"):
-        for name, contents in (variable for path in paths for variable in _variables(call, path.strip("/ "))):
-            if seen.setdefault(name, contents) != contents:
-                call.warn(f"Warning: several fields become the variable {name}. Rename them in the file.")
-            text += _VARIABLE.format(name=_quoted(name), contents=_quoted(contents))
+        for path in paths:
+            for name, contents in _variables(call, path.strip("/ ")):
+                if first_contents.setdefault(name, contents) != contents:
+                    call.warn(f"Warning: several fields become the variable {name}. Rename them in the file.")
+                text += _VARIABLE.format(name=_quoted(name), contents=_quoted(contents))
     try:
         Path(file).write_text(text + _EXEC.format(command=_quoted(words)), encoding="utf-8")
     except OSError as error:
@@ -97,6 +98,7 @@ def generate_config(call: Call) -> int:
 def _token_file(call: Call, config_file: str) -> Path:
     """Return where the agent will look for its token, and warn unless this command's token is there."""
     store = TokenStore(call.environment, call.client.settings)
+    # `store.file` is None if a token helper keeps the token. The agent then gets a file beside its configuration.
     file = (store.file or Path(f"{config_file}.token")).absolute()
     stored = store.read() if store.file else ""
     if not stored or stored != call.client.settings.token:
@@ -127,18 +129,24 @@ def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
     start = path.removesuffix("/*")
     mount = Mount.of(call.client.fetch("GET", f"sys/internal/ui/mounts/{start}"), start)
 
-    def below(directory: str) -> Iterator[str]:
+    def secrets_below(directory: str) -> Iterator[str]:
         for name in sorted(call.client.fetch("LIST", mount.list_path(directory))["data"]["keys"]):
-            yield from below(f"{directory}/{name[:-1]}") if name.endswith("/") else [f"{directory}/{name}"]
+            if name.endswith("/"):
+                yield from secrets_below(f"{directory}/{name[:-1]}")
+            else:
+                yield f"{directory}/{name}"
 
-    for each in [start] if start == path else below(start):
-        full = mount.data_path(each)
+    secret_paths = secrets_below(start) if path.endswith("/*") else [start]
+    for secret_path in secret_paths:
+        full = mount.data_path(secret_path)
         data = call.client.fetch("GET", full).get("data") or {}
-        fields, root = (data.get("data"), ".Data.data") if mount.is_versioned else (data, ".Data")
+        fields = data.get("data") if mount.is_versioned else data
+        root = ".Data.data" if mount.is_versioned else ".Data"  # the same place, as a template names it
         if not fields:
             raise ServerError(f"{full} has no fields")
+        _, _, secret_name = secret_path.rpartition("/")
         for field in sorted(fields):
-            name = re.sub(r"\W+", "_", f"{each.rpartition('/')[2]}_{field}", flags=re.ASCII).upper()
+            name = re.sub(r"\W+", "_", f"{secret_name}_{field}", flags=re.ASCII).upper()
             value = f"{root}.{field}" if field.isidentifier() else f"index {root} {_quoted(field)}"
             yield name, "{{ with secret " + _quoted(full) + " }}{{ " + value + " }}{{ end }}"
 

@@ -1,4 +1,8 @@
-"""The flags of a mount, and their requests, for enabling and tuning with `secrets` and `auth`."""
+"""The flags that the `enable` and `tune` commands of `secrets` and `auth` share, and the request bodies made from them.
+
+The bodies also have flags that only one of the two declares: `-force-no-cache` (`commands/secrets_engines.py`), and
+`-user-lockout-*` (`commands/auth.py`). For the other command, these read as not given.
+"""
 
 from typing import Any, Final
 
@@ -44,13 +48,13 @@ _CONFIG_LISTS: Final = (
     "passthrough-request-headers",
 )
 _CONFIG_STRINGS: Final = ("identity-token-key", "listing-visibility", "token-type")
-_LENGTHS: Final = ("default-lease-ttl", "max-lease-ttl")
+_CONFIG_DURATIONS: Final = ("default-lease-ttl", "max-lease-ttl")
 
 
 def configuration(flags: Values) -> dict[str, Any]:
     """Return the tunable settings of a mount that the flags contain."""
     config: dict[str, Any] = {}
-    for name in _LENGTHS:
+    for name in _CONFIG_DURATIONS:
         if flags.is_given(name):
             nanoseconds = flags.integer(name)
             # The parser of flags returns -1 for the word "system", which means that the server's own setting applies.

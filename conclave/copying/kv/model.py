@@ -9,13 +9,14 @@ from conclave.formats.timestamps import parse_deadline
 from conclave.formats.typed_json import Raw
 
 NO_DATA: Final = b""
+"""Data is the unchanged text of a JSON value (`Raw`), so real data is never empty."""
 
 
 @dataclass
 class Version:
     """One version. It has no data if it is deleted or destroyed."""
 
-    omits_defaults: ClassVar[bool] = True
+    omits_defaults: ClassVar[bool] = True  # `formats/typed_json.py` then writes no field that has its default value.
 
     version: int
     created_time: str = ""
@@ -30,13 +31,16 @@ class Version:
 
     @property
     def is_deleted(self) -> bool:
-        """Whether it can be undeleted."""
+        """Whether it is deleted but not destroyed, so that it can be undeleted."""
         return not (self.destroyed or self.data)
 
 
 @dataclass
 class Metadata:
-    """The settings of a secret, with the names of the API. Only Conclave has the last four; None leaves them as they are."""
+    """The settings of a secret, with the names of the API.
+
+    Only Conclave has the last four, the *upkeep* settings. If one of them is None, a write leaves it as it is on the server.
+    """
 
     max_versions: int = 0
     cas_required: bool = False
@@ -49,11 +53,11 @@ class Metadata:
     generate: dict[str, str] | None = None
 
     def comparable(self) -> tuple[Any, ...]:
-        """Return what all servers show alike; Vault has no `metadata_cas_required`."""
+        """Return the settings that can be compared between any two servers. Vault has no `metadata_cas_required`."""
         return self.max_versions, self.cas_required, parse_seconds(self.delete_version_after), self.custom_metadata
 
     def upkeep(self) -> dict[str, object]:
-        """Return the owner, the deadlines and the generated keys, as far as they are set, in a form for comparisons.
+        """Return the upkeep settings that are set. Times are parsed, so that two spellings of one time compare as equal.
 
         Raises:
             ValueError: a deadline is invalid.
@@ -73,7 +77,7 @@ class Secret:
 
     omits_defaults: ClassVar[bool] = True
 
-    path: str  # below the folder; "" for the secret that has the folder's own path
+    path: str  # below the `Folder` that is copied; "" for the secret that has the folder's own path
     data: Raw = NO_DATA
     metadata: Metadata | None = None
     versions: list[Version] = field(default_factory=list)
@@ -92,7 +96,10 @@ class Secret:
 
 
 class Folder(NamedTuple):
-    """A path in a kv mount; neither part has a slash at an end."""
+    """A folder on a server. For "secret/team/app", `mount` is "secret" and `key` is "team/app", without outer slashes.
+
+    The argument `path` of its methods is a `Secret.path`: relative to this folder.
+    """
 
     mount: str
     key: str
@@ -107,7 +114,7 @@ class Folder(NamedTuple):
         return f"{shown}/".startswith(f"{self.shown('')}/")
 
     def api_path(self, family: str, path: str) -> str:
-        """Return a secret's path in the API; the family, such as "data", counts only for a versioned mount."""
+        """Return a secret's path in the API; `family` is the segment after a versioned mount, such as "data"."""
         parts = (self.mount, family, self.key, path) if self.is_versioned else (self.mount, self.key, path)
         return "/".join(part for part in parts if part)
 

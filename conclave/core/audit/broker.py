@@ -9,7 +9,11 @@ record when it accepts it, and one device is enough. A batch of records goes to 
 fails, or the device is of another kind, the records are offered one by one, so that only the unrecorded requests are
 rejected.
 
-Area `audit`: `<path>`, one record per device. Source: Vault's page "Audit devices".
+A *chained* device links its records by MACs, in uninterrupted series that are called *runs* (`Chain` in `devices.py`).
+Workers may append to a device's file themselves. They take turns with this process by a lock in the device's *slot* of
+shared memory, and write only while this process *grants* that (`shared_file.py`).
+
+The storage area `audit` has one `AuditDevice` for each device, under its path. Source: Vault's page "Audit devices".
 """
 
 import asyncio
@@ -64,7 +68,8 @@ DEVICES_MAX: Final = 16
 CHECK_SECONDS: Final = 1.0
 """How often each device is checked, so that a node without clients notices a failure and its end."""
 HAND_OVER_SECONDS: Final = 3.0
-"""How long after the failure of a leader's last device a new leader is expected."""
+"""A leader whose last device has failed hands over to a healthier member. For this long, a new leader is expected, so a
+rejected request gets `NotRecordedYet`."""
 PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
@@ -111,16 +116,17 @@ class AuditDevice(Struct, array_like=True, frozen=True):
         return structs.replace(self, options=without_file(self.options) | file_options)
 
     def tag(self) -> bytes:
-        """Return an id that changes with any setting."""
+        """Return an id that changes with any setting. Workers find the device's slot by it."""
         return blake2s(msgpack.encode(self, order="deterministic"), digest_size=16).digest()
 
     def style(self) -> Style:
+        """Return the format of its records, and the functions that hash their secrets."""
         is_raw = is_switched_on(self.options, "log_raw")
         hide = (lambda text: text) if is_raw else hasher(self.key)
         hides_accessors = is_switched_on(self.options, "hmac_accessor", default=True)
         hide_accessor = hide if hides_accessors else lambda text: text
         elides_lists = is_switched_on(self.options, "elide_list_responses")
-        return Style(hide, hide_accessor, elides_lists, is_jsonx(self.options), is_raw)
+        return Style(hide, hide_accessor, elides_lists=elides_lists, is_jsonx=is_jsonx(self.options), is_raw=is_raw)
 
 
 class AuditTable:
@@ -159,7 +165,10 @@ class AuditTable:
 
 
 class NotRecordedYet(InternalError):
-    """No device has accepted a record, but one may catch up, or another node may be about to lead."""
+    """No device has accepted a record, but one may catch up, or another node may be about to lead.
+
+    If a standby has forwarded the request, it is told to send it again (`core/node/execution.py`).
+    """
 
 
 class _Open(Struct):
@@ -170,11 +179,11 @@ class _Open(Struct):
     chain: Chain | None
     monitor: DeviceMonitor
     forbidden: Sequence[Path]
-    device: Device | None = None
-    shared: SharedFile | None = None
+    device: Device | None = None  # None until `opened` succeeds
+    shared: SharedFile | None = None  # None unless workers can write the file, too
 
     def opened(self) -> Device:
-        """Return the device; raise `DeviceFailed` if it still cannot be opened."""
+        """Open the device unless it is open, and return it; raise `DeviceFailed` if it still cannot be opened."""
         if self.device is None:
             record = self.record
             try:
@@ -184,7 +193,7 @@ class _Open(Struct):
         return self.device
 
     def take(self, lines: list[bytes], *, is_verification: bool = False) -> None:
-        """Write records.
+        """Write records. `Chain.write` explains `is_verification`.
 
         Raises:
             DeviceFailed: they were not accepted.
@@ -310,6 +319,7 @@ class AuditBroker:
                 chain = self.new_chain(record) if record.is_chained else None
                 self._open[path] = _Open(record, record.style(), chain, DeviceMonitor(path), self.forbidden)
         self.has_devices = bool(self._open)
+        # When the last device is removed, one more check cancels the timer, and reports the change.
         if self._open or self._next_check is not None:
             self.check()
 
@@ -347,6 +357,7 @@ class AuditBroker:
         return self._slots.descriptor
 
     def _assign_slot(self, opened: _Open) -> None:
+        """Give a file device a free slot, if `share` was called and the device has none yet."""
         if self._slots is None or opened.shared is not None:
             return
         file = opened.opened()
@@ -361,7 +372,7 @@ class AuditBroker:
         """Count the records that workers have added to the chains."""
         for opened in self._open.values():
             if opened.chain is not None:
-                with opened.without_workers():
+                with opened.without_workers():  # Taking the lock does the counting.
                     pass
 
     # -- health (`monitor.py`) --
@@ -382,7 +393,7 @@ class AuditBroker:
     def _check(self, opened: _Open) -> None:
         try:
             opened.opened().check(has_failed=opened.monitor.is_failing)
-        except DeviceBusy:
+        except DeviceBusy:  # It is connecting, or its reader is behind, which is neither a failure nor a success.
             return
         except DeviceFailed as error:
             opened.monitor.failed(error, self._seconds())
@@ -439,7 +450,11 @@ class AuditBroker:
         is_admitted: bool = True,
         lines: Lines = frozendict(),
     ) -> None:
-        """Record a response before it is sent; `lines` contains precomputed records.
+        """Record a response before it is sent.
+
+        Args:
+            is_admitted: False if the request was not allowed.
+            lines: precomputed records.
 
         Raises:
             InternalError, Unavailable: as for `request`.
@@ -456,7 +471,14 @@ class AuditBroker:
         )
 
     def write_prepared(self, records: Sequence[Mapping[str, bytes]], *, are_responses: bool) -> set[int]:
-        """Write the records of prepared writes, each by the paths of its devices. Return the positions of rejected ones."""
+        """Write the request records, or the response records, that another process has built for its prepared writes.
+
+        Args:
+            records: one for each write. It maps the path of each device to the line for that device.
+
+        Returns:
+            the positions in `records` of those that no device has accepted.
+        """
         if self._is_list_unknown:
             return set(range(len(records)))
         if not (self._open and records):
@@ -471,24 +493,22 @@ class AuditBroker:
             if len(lines) < len(records) or not opened.take_batch(lines):
                 unwritten_paths.append(path)
         rejected = set()
-        for position, record in enumerate(records if unwritten_paths else ()):
-            try:
-                self._offer(
-                    unwritten_paths,
-                    partial(_line_for, record),
-                    failures,
-                    None,
-                    is_taken=len(unwritten_paths) < len(self._open),
-                )
-            except RequestError:
-                rejected.add(position)
+        if unwritten_paths:
+            is_taken = len(unwritten_paths) < len(self._open)  # Another device has accepted the whole batch.
+            for position, record in enumerate(records):
+                try:
+                    self._offer(unwritten_paths, partial(_line_for, record), failures, subject=None, is_taken=is_taken)
+                except RequestError:
+                    rejected.add(position)
         times.observe_many((time.perf_counter() - began_seconds) * 1e3 / len(records), len(records))
         return rejected
 
     def write_batch(self, lines: BatchLines, read_count: int, *, is_taken: bool = False) -> dict[int, RequestError]:
         """Write the records of reads; return the errors of the rejected ones, by their positions.
 
-        `is_taken`: a worker has written them to the devices that `lines` lacks.
+        Args:
+            lines: for the path of each device, two lines for each read: the record of its request, then that of its response.
+            is_taken: whether a worker has already written the records to the devices that `lines` lacks.
         """
         if self._is_list_unknown:
             return {read: Unavailable(UNKNOWN_DEVICES) for read in range(read_count)}
@@ -497,16 +517,16 @@ class AuditBroker:
         unwritten_paths = [path for path, each in lines.items() if not self._open[path].take_batch(each)]
         is_taken |= len(unwritten_paths) < len(lines)
         errors: dict[int, RequestError] = {}
-        for read in range(read_count if unwritten_paths else 0):
-            try:
-                # Each read has two lines: the record of its request, and then that of its response.
-                for at, failures in enumerate(
-                    (metrics.audit_request_failure, metrics.audit_response_failure), 2 * read
-                ):
-                    self._offer(unwritten_paths, partial(_line_at, lines, at), failures, None, is_taken=is_taken)
-            except RequestError as error:
-                forget_frames(error)
-                errors[read] = error
+        if unwritten_paths:
+            counters = (metrics.audit_request_failure, metrics.audit_response_failure)  # in the order of a read's lines
+            for read in range(read_count):
+                try:
+                    for position, failures in enumerate(counters, start=2 * read):
+                        line_for = partial(_line_at, lines, position)
+                        self._offer(unwritten_paths, line_for, failures, subject=None, is_taken=is_taken)
+                except RequestError as error:
+                    forget_frames(error)
+                    errors[read] = error
         count_batch(metrics, read_count, began_seconds)
         return errors
 
@@ -532,9 +552,16 @@ class AuditBroker:
         *,
         is_taken: bool = False,
     ) -> None:
-        """Write one record to these devices; raises like `request`. `is_taken`: another device has already accepted it."""
+        """Write one record to the devices with these paths; raises like `request`.
+
+        Args:
+            line_for: returns the record for a device's path and style.
+            subject: None for a record of a batch, whose request never goes on unrecorded.
+            is_taken: whether another device has already accepted the record.
+        """
         is_busy = False
-        is_verification = (  # The first test of `works` spares other mounts a call.
+        # Only routes of `sys/` have flags in `works`. For all others, the test for `IN_ROOT` saves the call of `in`.
+        is_verification = (
             subject is not None and subject.works is not Works.IN_ROOT and Works.WITHOUT_CHECKPOINT in subject.works
         )
         for path in paths:
@@ -546,6 +573,7 @@ class AuditBroker:
                 is_taken = True
             except DeviceFailed as error:
                 failures.add()
+                # Every working device accepts a record of ordinary size. So for such a record, a later attempt may succeed.
                 is_busy |= isinstance(error, DeviceBusy) and len(line) <= ORDINARY_BYTES_MAX
                 opened.monitor.failed(error, self._seconds(), len(line))
                 self._report_soon()
@@ -553,8 +581,8 @@ class AuditBroker:
             self._reject(subject, is_busy=is_busy)
 
     def _reject(self, subject: Subject | None, *, is_busy: bool) -> None:
-        """Raise the error for a record that no device has accepted, unless its operation is essential."""
-        since_seconds = outage_start(self._monitors())
+        """Raise the error for a record that no device has accepted, unless `_serves_unrecorded` lets its request go on."""
+        since_seconds = outage_start(self._monitors())  # None unless all devices are failing
         if since_seconds is None and not is_busy:  # The record itself is the cause.
             raise InternalError(NOT_RECORDED)
         if not _serves_unrecorded(subject):
@@ -583,7 +611,10 @@ def _line_at(lines: BatchLines, position: int, path: str, _style: Style) -> byte
 
 
 def _serves_unrecorded(subject: Subject | None) -> bool:
-    """Tell whether a request continues although no device works, and log it if so. Wrapping would create a token."""
+    """Tell whether a request continues although no device works, and log it if so.
+
+    That needs the root namespace, and a response that is not wrapped, because wrapping would create a token.
+    """
     if subject is None or subject.namespace.id or subject.request.wrap_ttl_seconds:
         return False
     request = subject.request
@@ -605,7 +636,8 @@ def open_device(
 ) -> Device:
     """Open a device with these options; a file is opened, and a socket connects, at its first use.
 
-    Only a declared device in use may rotate its file. A trial, or a client's device, could move another device's file.
+    `may_rotate` is only for a declared device in use. A device that a client has created, or one that is only opened to try
+    it, may name the file of another device, and must not move that file.
 
     Raises:
         InvalidRequest: an option is wrong, or the device cannot be opened.
@@ -647,7 +679,7 @@ def probe(
     device = open_device(record.type, record.options, forbidden, patience_seconds=PROBE_SECONDS_MAX)
     try:
         if record.type == "file":
-            device.check(has_failed=False)  # The place of the file is judged before its content.
+            device.check(has_failed=False)  # This rejects a forbidden path before the file's content is read.
             check_content(destination(record.type, record.options), record.prefix)
         style = record.style()
         line = request_record(subject, now_ns, style)

@@ -1,4 +1,8 @@
-"""From a request's path to the `Target` that policies judge. Engines declare what this needs.
+"""From a request's path to the `Target` that policies judge.
+
+A `deny` must hold under every spelling of an object's name, and at every route to the object. Engines declare these
+alternatives, and this module applies them to a request. `core/policy/targets.py` explains the fields of a `Target`. A
+*placeholder* is a variable in a route's pattern, such as `{name}`, and a *segment* is a part of a path between slashes.
 
 **Policies see the normal spelling** (`normal_of`). With `Spelling("role/{name}", str.lower)`, a request for `role/Prod` is
 one for `role/prod`. The target also has a *fold* for that segment: the function that normalises it. The ACL applies the fold
@@ -34,11 +38,14 @@ from conclave.sdk.fields.bodies import reject_long
 from conclave.sdk.fields.decoded import placeholder_values
 
 PATH_CHARACTERS_MAX: Final = 80_000
-"""Limit of a path in a body, because each segment is normalised. No request line has one as long, and so no lease."""
+"""Limit of a path in a request's body, because each segment is normalised. No request line has a path this long, so no
+lease id does either."""
 PATH_SEGMENTS_MAX: Final = 1024
-"""Each is normalised again for each operation and route. No mount and no stored path together have as many."""
+"""Limit of such a path's segments, because each is normalised again for each operation and route. A mount's path and a
+stored path together never have this many."""
 SHORT_CHARACTERS_MAX: Final = PATH_SEGMENTS_MAX // 2
-"""Of a path and a body together, whose other routes are only worked out if a rule near them could deny."""
+"""Up to this size of path and body together, the ACL may skip a request's other routes if no rule could deny them
+(`_first_segments`). A longer request may exceed a limit that is only checked while those routes are worked out."""
 _TWINS: Final = {Operation.READ: Operation.UPDATE, Operation.UPDATE: Operation.READ}
 
 
@@ -51,7 +58,12 @@ class Normal(Struct, frozen=True):
 
 
 def normal_of(view: StateView, location: Location, match: Match, typed_path: str = "") -> Normal:
-    """Normalise the placeholders of a matched route. `typed_path` is the client's, if the location is normal already."""
+    """Normalise the placeholders of a matched route.
+
+    Args:
+        typed_path: the path as the client sent it, if `location` is already normalised. It only tells whether the client
+            sent a final slash.
+    """
     mount = location.mount
     declared = match.declaration
     assert mount is not None, "only mounts have routes"
@@ -69,6 +81,7 @@ def normal_of(view: StateView, location: Location, match: Match, typed_path: str
     if declared.operation.is_listing:  # It keeps the slashes that the client has sent.
         path = path.rstrip("/") + location.relative_path[len(location.relative_path.rstrip("/")) :]
     spans = _spans(mount.path, declared.pattern, values) if declared.spellings else {}
+    # `folds_by_name` counts segments from the start of each placeholder, but a target counts from the start of the path.
     folds = {span[0] + at: fold for name, span in spans.items() for at, fold in folds_by_name.get(name, {}).items()}
     if path != location.relative_path:
         location = Location(mount.path + path, mount, path, location.namespace)
@@ -85,12 +98,17 @@ def _normal_name(view: StateView, mount: Mount, spelling: Spelling, typed: str) 
         value = target.path + value.removeprefix(path)
         inner = target.folds
     last = value.count("/")
+    # `str` is the default, which changes no name. A fold is also told whether its segment is the name's first, and its last.
     folds = {} if normalize is str else {at: Fold(normalize, at == 0, at == last) for at in range(last + 1)}
     return value, {**folds, **inner}
 
 
 def target_at(view: StateView, path: str) -> str | Target:
-    """Return the target of a path in a namespace or below it, without other routes. It waits for no plugin."""
+    """Return the target of a path in a namespace or below it, without other routes.
+
+    A plain string is the target of a path without other spellings. This does not wait for a plugin to be loaded. Until then,
+    its spellings are unknown, so each segment below its mount gets the lenient fold `GUESSED`.
+    """
     below, location = located(view, path)
     if location.mount is None:
         return path
@@ -103,13 +121,16 @@ def target_at(view: StateView, path: str) -> str | Target:
 
 
 def normal_scope(view: StateView, path: str) -> str:
-    """Return the path of a lease-count quota as leases have it. It may end in `*`."""
+    """Return the path of a lease-count quota in the normal spelling, which leases have. It may end in `*`."""
     start = path.removesuffix("*")
     return as_target(target_at(view, start)).path + path.removeprefix(start)
 
 
 def located(view: StateView, path: str) -> tuple[StateView, Location]:
-    """Return the namespace and the place of a path in a namespace or below it. A sealed one shows no mounts."""
+    """Return a view of the namespace that a path leads into, and the path's location there.
+
+    The path starts at the namespace of `view`. In a sealed namespace, the location has no mount.
+    """
     check_path_length(path)
     namespace, within = view.namespaces.descend(view.namespace, path)
     below = view if namespace.id == view.namespace.id else view.within(namespace)
@@ -145,9 +166,11 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
     path = location.relative_path.rstrip("/") if declared.operation.is_listing else location.relative_path
     if (found := engine.same_routes_of(path)) is None:
         return plan.target or location.path
+    # The pattern that fits the path, the values of its placeholders, and all patterns of its group in `Engine.same_routes`.
     pattern, values, group = found
 
-    known: list[Target] | None = None  # `cache` would build a wrapper for each request.
+    # This keeps the result of `others`. With `functools.cache`, each request would build a wrapper.
+    known: list[Target] | None = None
 
     def others() -> list[Target]:
         nonlocal known
@@ -166,6 +189,7 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
     near = tuple(location.mount_path + each for each in firsts)
     if near and len(path) + len(new_context().request.body) > SHORT_CHARACTERS_MAX:
         near = ()  # It may exceed a limit that `others` checks.
+    # A wider route may serve the path, as that of all mounts serves `sys/mounts/auth/NAME`.
     if declared.pattern != pattern:
         own = structs.replace(own, literals=_literals(location, declared.pattern, plan.arguments, names))
     return structs.replace(own, names=names, starts=starts, needs_sudo=declared.sudo, others=others, other_starts=near)
@@ -248,7 +272,7 @@ def _twin(engine: Engine, path: str, operation: Operation) -> Operation | None:
 
 
 def router_at(view: StateView, path: str) -> Router:
-    """Return a router for one path. That of the root namespace is always cached."""
+    """Return a router that can locate this path. The root namespace's whole router is always cached, so it is used there."""
     return router_for(view, path) if view.namespace.id else view.router
 
 
@@ -257,17 +281,22 @@ def _filled(pattern: str, values: Mapping[str, str]) -> str:
 
 
 def _names(location: Location, pattern: str, values: Mapping[str, str]) -> dict[int, str]:
+    """Return `Target.names`: {2: "a/b", 3: "a/b"} for "a/b" in "sys/policy/{name...}"."""
     return {at: values[name] for name, span in _spans(location.mount_path, pattern, values).items() for at in span}
 
 
 def _literals(
     location: Location, served: str, arguments: Mapping[str, str], names: Mapping[int, str]
 ) -> tuple[int, ...]:
-    """Return the indexes of the segments that are placeholders in the pattern that serves a route, but no names."""
+    """Return `Target.literals`: the indexes of the segments that single out a route from the wider pattern that serves it.
+
+    These belong to a placeholder of `served`, but not to the route's own `names`: "auth" in `sys/mounts/auth/NAME`.
+    """
     return tuple(_names(location, served, arguments).keys() - names.keys())
 
 
 def _starts(location: Location, pattern: str, values: Mapping[str, str]) -> dict[str, int]:
+    """Return `Target.starts`: {"name": 2} for "sys/policy/{name...}"."""
     return {name: span[0] for name, span in _spans(location.mount_path, pattern, values).items()}
 
 

@@ -1,8 +1,10 @@
 """Groups of entities and of groups, and their memberships.
 
-A group's record lists at most a thousand members of each kind; further entities, and those of external groups, are in an
-index (`core/identity/member_index.py`). Requests need the opposite direction, from an entity upwards, so each
-membership also has its own record:
+Clients set the members of an *internal* group. An *external* group gets its entities from their logins (`join`, `leave`).
+
+A group's *record* lists at most a thousand entities and a thousand groups. Further entities, and those of external groups,
+are in the *index* (`core/identity/member_index.py`). Both lead from a group to its members. Requests need the opposite
+direction, from an entity upwards, so each membership also has its own record:
 
     group/<id>                     the group; requests read the `GroupHead` of it
     group_name/<name>              → id
@@ -10,8 +12,9 @@ membership also has its own record:
     parent/<group>/<group above>   the groups that a group is a member of
     moved/<group>/<former member>  → the member that replaces it; empty: none
 
-If a member of many large groups is removed, one step cannot write all of them. The first few are written, the others get a
-`moved` record each: these are applied when a group is read, and its next change writes the result.
+If a member of many large groups is removed or replaced, one atomic step cannot rewrite all these groups. The first few are
+rewritten, and each of the others gets a small `moved` record. `find` applies these records whenever it reads the group. The
+group's next change stores the result, and deletes them.
 
 All records are in the area of the identities (`core/identity/entities.py`). Source: Vault's page "Identity: entities
 and groups".
@@ -36,9 +39,11 @@ from conclave.sdk.records import Records
 GROUPS_ABOVE_MAX: Final = 1000
 """Limit of the groups above one, because all of them determine a token's policies."""
 REWRITTEN_BYTES_MAX: Final = 128 * 1024
-"""Limit of group data rewritten in one step for removed members, because other requests wait, and an entry has a limit."""
+"""Limit of the groups' records that one step rewrites for removed members. Other requests wait meanwhile, and the size of
+a log entry is limited."""
 GENERATION: Final = "generation"
-"""A record that changes with every change of an identity, and with it the version of the area (`core/state/derived.py`)."""
+"""The name of a record that gets a new random value with every change of an identity. That changes the version of the whole
+storage area, so cached values that come from it are computed again (`core/state/derived.py`)."""
 
 INTERNAL: Final = "internal"
 EXTERNAL: Final = "external"
@@ -90,7 +95,7 @@ class Groups:
         group = self._storage.get(f"group/{group_id}", Group) if is_id(group_id) else None
         if group is None:
             return None
-        if self._is_indexed(group):
+        if self._has_only_index(group):
             return msgspec.structs.replace(group, member_entity_ids=[])
         moved = {former: self._successor(group_id, former) for former in self._storage.list(f"moved/{group_id}")}
         return _after_moves(group, moved) if moved else group
@@ -116,14 +121,17 @@ class Groups:
             yield from self.index.members(group.id)
 
     def needs_search(self, group: GroupHead) -> bool:
-        """Whether a group may have entities that neither its record nor the index has."""
+        """Whether a group may have entities that neither its record nor the index has.
+
+        That is so for an external group until `index_step` has finished. Only a search of `member/` then finds them all.
+        """
         return group.type == EXTERNAL and not self.index.is_complete
 
     def lists_all(self, group: GroupHead) -> bool:
         """Whether a group's record lists all its entities, and no change in several steps is in progress."""
         return not (self.needs_search(group) or self.index.has_any(group.id) or self.index.change_of(group.id))
 
-    def _is_indexed(self, group: GroupHead) -> bool:
+    def _has_only_index(self, group: GroupHead) -> bool:
         """Whether the list of entities in a group's record is no longer maintained."""
         return group.type == EXTERNAL and self.index.is_begun
 
@@ -159,11 +167,11 @@ class Groups:
         """Return a new group that is not stored yet; by default with a generated name."""
         name = name or free_name(self._storage, "group", self._random)
         return Group(
-            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
-            name,
-            self._now_ns,
-            self._now_ns,
-            modify_index=0,
+            id=qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name=name,
+            created_ns=self._now_ns,
+            updated_ns=self._now_ns,
+            modify_index=0,  # `save` raises it to 1.
         )
 
     def check(self, group: Group) -> None:
@@ -195,8 +203,8 @@ class Groups:
         entities, groups = self._checked(group, before)
         if before is not None and name_key(before.name) != name_key(group.name):
             self._storage.delete(f"group_name/{name_key(before.name)}")
-        self._index("member", entities, group.id)
-        self._index("parent", groups, group.id)
+        self._record_memberships("member", entities, group.id)
+        self._record_memberships("parent", groups, group.id)
         self._storage.put(f"group_name/{name_key(group.name)}", group.id.encode())
         group = msgspec.structs.replace(group, updated_ns=self._now_ns, modify_index=group.modify_index + 1)
         self._put(group.id, _encode(group))
@@ -208,9 +216,9 @@ class Groups:
         self.index.end_change(group.id)
         for parent_id in self.parent_ids(group.id):
             self._storage.delete(f"parent/{group.id}/{parent_id}")
-            self._replace_in_record(parent_id, group.id, "")
-        self._index("member", _Change(group.member_entity_ids, ()), group.id)
-        self._index("parent", _Change(group.member_group_ids, ()), group.id)
+            self._replace_in_record(parent_id, group.id, successor_id="")
+        self._record_memberships("member", _Change(group.member_entity_ids, after=()), group.id)
+        self._record_memberships("parent", _Change(group.member_group_ids, after=()), group.id)
         self._forget_moves(group.id)
         self._storage.delete(f"group/{group.id}")
         self._storage.delete(f"group_name/{name_key(group.name)}")
@@ -243,19 +251,22 @@ class Groups:
 
     def leave(self, group_id: str, entity_id: str) -> None:
         """Remove an entity from an external group."""
-        self._replace_entity_in(group_id, entity_id, "")
+        self._replace_entity_in(group_id, entity_id, successor_id="")
         self._changed()
 
     def index_step(self, limit: int) -> bool:
-        """Index about `limit` memberships that release 0.1.1 has recorded; return False if there was nothing to do."""
+        """Add about `limit` older memberships to the index; return False if there was nothing to do.
+
+        Release 0.1.1 had no index, so the members of its external groups are copied from `member/`, one entity at a time.
+        """
         if self.index.is_complete or not self._storage.exists("group/"):
             return False
         while limit > 0 and not self.index.is_complete:
-            entity_id = self.index.next_to_index()
+            entity_id = self.index.next_to_index()  # It also moves the stored cursor, and finally sets `is_complete`.
             group_ids = self._storage.list(f"member/{entity_id}") if entity_id else []
             for group_id in group_ids:
                 group = self.head(group_id)
-                if group is None:  # deleting a group has left the memberships that its record did not list
+                if group is None:  # The group is deleted. That has removed only the memberships that its record listed.
                     self.index.remove(group_id, entity_id)
                 elif group.type == EXTERNAL:
                     self.index.add(group_id, entity_id)
@@ -278,7 +289,7 @@ class Groups:
         was_in_index = self.index.remove(group_id, former_id)  # This deletes its record in `member/` in any case.
         if head is None:
             return
-        if was_in_index or self._is_indexed(head):
+        if was_in_index or self._has_only_index(head):
             if successor_id:
                 self.index.add(group_id, successor_id)
             return
@@ -319,7 +330,8 @@ class Groups:
             InvalidRequest: one does not exist, or is in too many other groups.
         """
         count = partial(self._storage.directory.count, limit=ENTRIES_MAX)
-        has_many = bool(entity_ids) and count("group") >= ENTRIES_MAX  # else nobody can be in all of these
+        # With fewer groups in the namespace, no entity can be at the limit, so its memberships need not be counted.
+        has_many = bool(entity_ids) and count("group") >= ENTRIES_MAX
         for entity_id in entity_ids:
             if not is_id(entity_id) or not self._storage.exists(f"entity/{entity_id}"):
                 raise InvalidRequest(f'1 error occurred:\n\t* invalid entity ID "{entity_id}"\n\n')
@@ -327,7 +339,7 @@ class Groups:
                 raise InvalidRequest(f'entity "{entity_id}" is in {ENTRIES_MAX} groups already, which is the most')
 
     def _check_groups(self, group: Group, group_ids: Sequence[str]) -> None:
-        """Check the groups in a group, of which these are new."""
+        """Check the member groups of a group. `group_ids` are those that this change adds."""
         if len(group.member_group_ids) > ENTRIES_MAX:
             raise InvalidRequest(f"a group has at most {ENTRIES_MAX} groups in it")
         if not group_ids:
@@ -347,8 +359,8 @@ class Groups:
             if len(self.parent_ids(group_id)) >= ENTRIES_MAX:
                 raise InvalidRequest(f'group "{group_id}" is in {ENTRIES_MAX} groups already, which is the most')
 
-    def _index(self, directory: str, change: _Change, group_id: str) -> None:
-        """Update the records of one kind of membership to match the group's own record."""
+    def _record_memberships(self, directory: str, change: _Change, group_id: str) -> None:
+        """Update the records in `member/` or `parent/` to match the group's own record."""
         for member in change.removed:
             self._storage.delete(f"{directory}/{member}/{group_id}")
         for member in change.added:
@@ -376,6 +388,7 @@ def _after_moves(group: Group, moved: dict[str, str]) -> Group:
 
 
 def _successors(members: list[str], moved: dict[str, str]) -> list[str]:
+    # A successor may itself be replaced later: with {"a": "b", "b": "c"}, the member "a" becomes "c". "" means removed.
     found = []
     for member in members:
         current = member
@@ -386,7 +399,8 @@ def _successors(members: list[str], moved: dict[str, str]) -> list[str]:
 
 
 def free_name(storage: Records, kind: str, random: Random) -> str:
-    """Return an unused name for an "entity" or a "group". With 32 random bits, two of 100,000 would probably be equal."""
+    """Return an unused name for an "entity" or a "group"."""
+    # A name has 32 random bits, so two of 100,000 names would probably be equal without this check.
     while True:
         name = f"{kind}_{random(4).hex()}"
         if not storage.exists(f"{kind}_name/{name}"):

@@ -1,7 +1,11 @@
 """The paths of a token's rules as a tree of segments. Pure.
 
-The tree does not decide requests. It tells which names the rules distinguish in a folder, so that one decision of the `Acl`
-can stand for all other names, and which names the rules spell out.
+A search may show only the secrets that a token can see (`core/search/visibility.py`), and asking the `Acl` about every secret
+would be slow. The tree does not decide requests. It tells which names the rules distinguish in a folder, so that one decision
+of the `Acl` can stand for all other names. It also tells which names the rules spell out.
+
+A *segment* is a part of a path between slashes. A *stem* is the text before the `*` in a rule's last segment. For the rules
+`kv/app/db`, `kv/web*` and `kv/+/shared`, the `Branch` after "kv" has the name "app", the stem "web", and a wildcard branch.
 """
 
 import sys
@@ -17,7 +21,11 @@ class _Rules(Struct, frozen=True):
     """All rules of a tree, sorted by their paths.
 
     Attributes:
-        wildcards: for a rule that grants something, the offset of its last folder `+`; otherwise -1.
+        paths, grants, wildcards: parallel lists, with one item for each rule.
+        grants: whether the rule grants something.
+        wildcards: the index in the rule's path of the last `+` that stands for a folder: 2 for `a/+/b`. It is -1 if there is
+            none, or if the rule grants nothing.
+        has_wildcards: False if `+` and `*` are ordinary characters, as in the paths that a client has typed.
     """
 
     paths: list[str]
@@ -37,7 +45,11 @@ class _Level(Struct):
 
 
 class Branch:
-    """The rules that go on after the same segments. They are examined at the first use of an attribute."""
+    """The rules that go on after the same segments. They are examined at the first use of an attribute.
+
+    Args:
+        span: the range of these rules in `rules.paths`, and the length of their common start. None if no rule goes on.
+    """
 
     def __init__(self, rules: _Rules, span: Span | None) -> None:
         self._rules = rules
@@ -65,7 +77,10 @@ class Branch:
 
     @property
     def toward_wildcard(self) -> set[str]:
-        """The segments that lead to a granting rule with `+` as a folder, here or further on: "a" for `a/+/b`."""
+        """The segments that lead to a granting rule with `+` as a folder, here or further on.
+
+        For `a/+/b`, that is "a" at the top of the tree, and "+" itself in the branch after "a".
+        """
         return self._level.toward_wildcard
 
     @cached_property
@@ -84,6 +99,8 @@ class Branch:
         level = _Level()
         if self._span is None:
             return level
+        # Each segment comes either with the `span` of the rules that go on below it, or with None for the one rule that ends
+        # in it. Either way, its rules are those from `start` to before `end`.
         for segment, start, span in self._span.split(rules.paths):
             name = segment
             end = span.end if span else start + 1
@@ -107,6 +124,7 @@ def rule_tree(rules: Iterable[tuple[str, bool]], *, has_wildcards: bool = True) 
     by_path = dict(rules)
     paths = sorted(by_path)
     grants = [by_path[path] for path in paths]
+    # The added slash also finds a `+` at the start, and makes the result the index of that `+` in the path itself.
     wildcards = [f"/{path}".rfind("/+/") if has_wildcards and "+" in path and by_path[path] else -1 for path in paths]
     return Branch(_Rules(paths, grants, wildcards, has_wildcards), Span(0, len(paths), 0))
 
@@ -120,6 +138,6 @@ def descend(branches: Sequence[Branch], folder: str) -> Sequence[Branch]:
 
 
 def successor(prefix: str) -> str:
-    """Return the lowest text after all that start with a prefix; empty if there is none."""
+    """Return the lowest text after all that start with a prefix, such as "wec" for "web"; empty if there is none."""
     prefix = prefix.rstrip(chr(sys.maxunicode))
     return prefix and prefix[:-1] + chr(ord(prefix[-1]) + 1)

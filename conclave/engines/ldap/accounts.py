@@ -1,8 +1,10 @@
 """Existing accounts of the directory whose passwords the engine changes: those of static roles and of libraries.
 
-`sdk/rotation.py` has the steps of a change. Each account belongs to one static role or one library.
+Each account belongs to one static role or one library. A *static role* changes its account's password periodically. A
+*library* lends each of its accounts to one client at a time, and changes the password at the *check-in*, when the account is
+returned (`library.py`).
 
-A *library* lends its accounts to one client at a time (`library.py`). A change of a password goes through these states:
+`sdk/rotation.py` has the steps of a change, and calls the methods of `AccountRotation`. An account has these states:
 
 * `is_requested` is set if a request wants the change, such as a check-in. A task retries until the change is done.
 * `next_password` is stored before the directory gets it. While it is set, the directory may have either password.
@@ -30,13 +32,14 @@ from conclave.sdk.root_credentials.schedule import schedule_in
 from conclave.sdk.rotation import Doubt, Passwords
 
 TASK: Final = "password/"
+"""Followed by an account's key, this names the task that changes its password, and the lock of that change."""
 
 
 class Loan(Struct, frozen=True, array_like=True):
     """Who has borrowed an account of a library. New fields come last, with defaults."""
 
     id: str
-    token: str  # a hash of it
+    token: str  # a hash of the borrower's token
     entity_id: str = ""
     accessor: str = ""  # of the token, if the loan was imported: `token` is then Vault's hash
 
@@ -78,7 +81,7 @@ class Account(Struct, frozen=True, array_like=True):
 
     @property
     def key(self) -> str:
-        """What it is found by."""
+        """The name of its record below `account/`."""
         return account_key(self.username)
 
     @property
@@ -89,7 +92,7 @@ class Account(Struct, frozen=True, array_like=True):
 
     @property
     def due_ns(self) -> int:
-        """When its password is to be changed; 0: when it is returned."""
+        """When its password is to be changed; 0 for an account of a library, which has no period."""
         return self.counted_ns + self.period_seconds * NANOSECONDS if self.period_seconds else 0
 
     @property
@@ -104,7 +107,7 @@ class Account(Struct, frozen=True, array_like=True):
 
 
 def account_key(username: str) -> str:
-    """Return what an account is found by."""
+    """Return the name of an account's record below `account/`. It ignores case, as the directory does."""
     return hash_text(username.casefold(), "ldap account")
 
 
@@ -132,7 +135,10 @@ def check_free(ctx: Context, username: str, owner: str) -> None:
         InvalidRequest: it belongs to another.
     """
     found = find(ctx.storage, username)
-    if found is not None and not (found.is_incomplete and found.owner == owner):
+    if found is None:
+        return
+    is_repeated_creation = found.is_incomplete and found.owner == owner
+    if not is_repeated_creation:
         raise InvalidRequest(f'"{username}" is already managed by the secrets engine')
 
 
@@ -152,7 +158,9 @@ def adopt(ctx: MountContext, account: Account) -> None:
     """Store a new account. If an earlier request has left its first password unconfirmed, that change continues."""
     check_not_own(configured(ctx), account)
     found = find(ctx.storage, account.username)
-    save(ctx, replace(account, next_password=found.next_password) if found and found.dn == account.dn else account)
+    if found and found.dn == account.dn:
+        account = replace(account, next_password=found.next_password)
+    save(ctx, account)
 
 
 def is_unchanged(storage: Storage, username: str) -> bool:
@@ -167,10 +175,16 @@ def locked_accounts(ctx: MountContext, usernames: Iterable[str]) -> AbstractAsyn
 
 
 async def find_dn(ctx: Context, session: Session, account: Account) -> str:
-    """Return the DN of an account's entry, for a change of its password. That of the engine is rejected."""
+    """Return the DN of an account's entry, for a change of its password.
+
+    Raises:
+        InvalidRequest: the engine itself logs in with this entry.
+    """
     config = configured(ctx)
     dn = account.dn or await session.read(lambda it: it.find_one(config.userdn, config.userattr, account.username))
     check_not_own(config, replace(account, dn=dn))
+    # One entry has several spellings of its DN, so the check is repeated with the directory's own spelling of both. Without
+    # "=", `binddn` is no DN, but a login name such as "admin@corp.example".
     if config.bindpass and "=" in config.binddn:
         own = await _as_listed(session, config.binddn)
         check_not_own(replace(config, binddn=own), replace(account, dn=await _as_listed(session, dn)))
@@ -196,18 +210,20 @@ class AccountRotation(EntryRotation):
 
     def __init__(self, account: Account, dn: str = "") -> None:
         name = account.static_role
-        event = "ldap/rotate" if name else ""
+        event = "ldap/rotate" if name else ""  # The rotation of a library's account emits no event.
         super().__init__(TASK + account.key, event, f"static-cred/{name}", metadata={"name": name}, target=TARGET)
         self._record = f"account/{account.key}"
         self._dn = dn
 
     @override
     def load(self, ctx: Context) -> Passwords:
-        account = ctx.storage.get(self._record, Account) or Account("", "")
+        # A removed account has no passwords.
+        account = ctx.storage.get(self._record, Account) or Account(username="", owner="")
         # If the mount has got a new address since the last rotation, the current password may be that of another server. An
         # empty password is not tried.
         has_moved = account.next_password and ROOT_ROTATION.has_moved(ctx, account.counted_ns)
-        return Passwords("" if has_moved else account.password, account.next_password, account.doubt)
+        current = "" if has_moved else account.password
+        return Passwords(current, account.next_password, account.doubt)
 
     @override
     def store_doubt(self, step: MountContext, doubt: Doubt) -> None:
@@ -244,7 +260,9 @@ class AccountRotation(EntryRotation):
         account = ctx.storage.get(self._record, Account)
         if account is None:
             return None
-        return ctx.now_ns if account.is_requested else account.due_ns or None
+        if account.is_requested:
+            return ctx.now_ns
+        return account.due_ns or None
 
     @override
     def schedule(self, step: MountContext) -> None:
@@ -256,7 +274,7 @@ class AccountRotation(EntryRotation):
 
     @override
     async def prepare(self, ctx: MountContext) -> None:
-        await self.user(ctx)
+        await self.user(ctx)  # This finds the DN, and keeps it for the later steps.
 
     @override
     def settings(self, ctx: Context) -> DirectorySettings:
@@ -293,7 +311,8 @@ def _merged(live: Account, restored: Account) -> Account:
 
     A loan that the snapshot lacks loses its lease, so the account is checked in.
     """
-    is_requested = live.is_requested or live.loan not in (None, restored.loan)
+    loses_loan = live.loan is not None and live.loan != restored.loan
+    is_requested = live.is_requested or loses_loan
     return replace(
         live,
         is_requested=is_requested,
@@ -302,10 +321,12 @@ def _merged(live: Account, restored: Account) -> Account:
     )
 
 
+# A restore does not set the directory back, so the snapshot's password may no longer work. This tells the restore how to keep
+# the live one (`sdk/engine/restores.py`).
 ROTATED_ACCOUNT: Final = Rotated(
-    _logins,
-    _merged,
-    lambda key, _: [TASK + key],
+    logins=_logins,
+    merge=_merged,
+    tasks=lambda key, _account: [TASK + key],
     unfinished=lambda account: (account.next_password, account.loan),
     rotated_ns=lambda account: account.counted_ns if account.password else 0,
 )

@@ -1,4 +1,11 @@
-"""The roles and secret ids of an approle mount of Vault or OpenBao.
+"""Imports the roles and secret ids of an approle mount of Vault or OpenBao, the *source*.
+
+The source has these records:
+
+    role/NAME                                  a role, with the key of its HMACs
+    role_id/SALTED_ROLE_ID                     an index that gives the role's name
+    secret_id/HMAC_OF_NAME/HMAC_OF_SECRET_ID   a secret id; in `secret_id_local/` if the role's secret ids are local
+    accessor/SALTED_ACCESSOR                   an index of the accessors; likewise in `accessor_local/`
 
 The source has only an HMAC of each secret id. It becomes the secret id's hash here, and the role keeps the HMAC's key.
 Secret ids of removed roles, and those without an accessor, are dropped: the source rejects them, too.
@@ -19,6 +26,7 @@ class AppRoleImporter(Importer):
     @override
     def import_records(self, ctx: ImportContext) -> None:
         for name, record in ctx.source.records("role/"):
+            # If its block fails, `ctx.item` undoes the writes, reports the error and suppresses it. `role` then stays None.
             role = None
             with ctx.item(f"role/{name}", "approle_roles", record):
                 translated = _role(ctx, record)
@@ -37,6 +45,7 @@ class AppRoleImporter(Importer):
 
 
 def _role(ctx: ImportContext, record: Record) -> Role:
+    # The source has had three fields for this setting. A value in an older field overrides the current one.
     oldest_cidrs = [cidr for cidr in record.text("bound_cidr_list").split(",") if cidr.strip()]
     older_cidrs = record.texts("bound_cidr_list_list")
     cidrs = record.texts("secret_id_bound_cidrs")
@@ -68,6 +77,7 @@ def _hashed_spelling(ctx: ImportContext, name: str, record: Record) -> str:
 def _import_secret_ids(ctx: ImportContext, name: str, role: Role, hashed_name: str) -> None:
     suffix = "_local" if role.has_local_secret_ids else ""
     for hashed, record in ctx.source.records(f"secret_id{suffix}/{hashed_name}/"):
+        # The inner item is named by the accessor. This outer one reports a record whose accessor cannot be read.
         with ctx.item(f"role/{name}/secret-id"):
             accessor = record.text("secret_id_accessor")
             if ctx.source.get(f"accessor{suffix}/{_salted(ctx, accessor)}") is not None:
@@ -76,6 +86,7 @@ def _import_secret_ids(ctx: ImportContext, name: str, role: Role, hashed_name: s
 
 
 def _secret_id(ctx: ImportContext, record: Record) -> SecretId:
+    # The second field is an older name of the first. In both, 0 means no limit, so the lowest other value applies.
     uses = (record.integer("secret_id_num_uses"), record.integer("SecretIDNumUses"))
     return SecretId(
         accessor=record.text("secret_id_accessor"),

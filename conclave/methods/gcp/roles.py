@@ -1,4 +1,8 @@
-"""Roles of the gcp method, and their validation. Pure."""
+"""Roles of the gcp method, and their validation. Pure.
+
+A role of type `iam` admits service accounts of Google Cloud, and one of type `gce` admits instances of Compute Engine. Its
+*bounds*, the fields `bound_*`, restrict who may log in (`bounds.py`). A *stranger* is an instance in somebody else's project.
+"""
 
 import re
 from collections.abc import Iterable
@@ -27,11 +31,13 @@ OLDER_NAMES: Final = {
     "bound_region": "bound_regions",
     "bound_instance_group": "bound_instance_groups",
 }
+"""The current name for each older name of a field. The values are also exactly the list fields of `Role`, so `changed` and
+`described` use them to go through those."""
 _ONLY_FOR: Final = {
     IAM: ("max_jwt_exp", "allow_gce_inference"),
     GCE: ("bound_zones", "bound_regions", "bound_instance_groups", "bound_labels", "allow_strangers"),
 }
-_LABEL: Final = re.compile(r"([a-z][\w-]{0,62}):([\w-]{0,63})")
+_LABEL: Final = re.compile(r"(?P<key>[a-z][\w-]{0,62}):(?P<value>[\w-]{0,63})")
 _GROUP: Final = re.compile(r"[a-z][a-z0-9-]{0,62}")
 
 
@@ -53,7 +59,11 @@ class Role(Struct, frozen=True, array_like=True):
 
     @property
     def admits_strangers(self) -> bool:
-        """Whether it admits instances of any project. Anybody can have the same zones, labels and names of groups."""
+        """Whether it admits instances of any project.
+
+        Only projects and named service accounts keep strangers out. Anybody can create an instance in the same zone, with the
+        same labels, and in a group of the same name.
+        """
         names_accounts = self.bound_service_accounts not in ([], [ANY_ACCOUNT])
         return self.type == GCE and not self.bound_projects and not names_accounts
 
@@ -125,7 +135,11 @@ class EditLabels(Struct):
 
 
 def changed(before: Role, sent: WriteRole) -> Role:
-    """Return a role with the written fields, or raise `InvalidRequest`."""
+    """Return a role with the written fields, or raise `InvalidRequest`.
+
+    Args:
+        before: the stored role. For a new role, it has only its id and the type from the request, which may be invalid.
+    """
     for older, name in OLDER_NAMES.items():
         if values := getattr(sent, older):
             if getattr(sent, name):
@@ -184,9 +198,9 @@ def _labels(texts: Iterable[str]) -> dict[str, str]:
     labels = {}
     for text in _cleaned(texts):
         parts = _LABEL.fullmatch(text)
-        if parts is None or parts[1] in labels:
+        if parts is None or parts["key"] in labels:
             raise InvalidRequest(f'invalid labels given: "{text}"; write key:value, and each key once')
-        labels[parts[1]] = parts[2]
+        labels[parts["key"]] = parts["value"]
     return labels
 
 
@@ -211,6 +225,7 @@ def checked(role: Role) -> Role:
 
 def described(role: Role) -> dict[str, Any]:
     """Return the fields of a role for a response."""
+    # The fields in `optional` are left out if they are empty.
     optional = {name: getattr(role, name) for name in OLDER_NAMES.values()} | {"bound_labels": role.labels}
     shown = {"role_id": role.role_id, "type": role.type, "add_group_aliases": role.add_group_aliases}
     if role.type == IAM:

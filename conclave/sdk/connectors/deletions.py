@@ -1,4 +1,7 @@
-"""Deleting a connection revokes its leases first, because their secrets cannot be reached without it."""
+"""The deletion of a *connection*: an engine's stored settings for reaching an external system, such as a database.
+
+Its leases are revoked first. Without the connection, the engine could no longer remove their credentials from that system.
+"""
 
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated
@@ -17,7 +20,14 @@ class ConnectionDeletion(Struct):
     ] = False
 
     def revoking(self, ctx: MountContext, target: str) -> AbstractAsyncContextManager[None]:
-        """Enclose the step that deletes the connection; see `MountContext.without_leases`."""
+        """Return a context manager for the step that deletes the connection.
+
+        Unless `keep_leases` is set, it revokes the leases on entry, and lets no new one begin until its block ends
+        (`MountContext.without_leases`).
+
+        Args:
+            target: the name by which the engine's leases refer to this connection.
+        """
         if self.keep_leases:
             return nullcontext()
         return ctx.without_leases(target)

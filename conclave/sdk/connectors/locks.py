@@ -1,4 +1,11 @@
-"""Locks of a mount on the leader, which serialize changes of one account in an external system."""
+"""Locks of a mount on the leader, which serialize changes of one account in an external system.
+
+If two requests changed one password at the same time, the external system could end up with the password of the first, and
+the storage with that of the second. So each holds the account's lock until it has stored its result.
+
+Other requests run while a handler waits for a lock, so the records and the time that it saw before may be outdated. The
+functions after `locked` read them again, each in a new atomic step.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -14,11 +21,14 @@ from conclave.sdk.errors import Unavailable
 
 
 class _NoSettings(Struct, frozen=True):
-    """The locks need no settings."""
+    """`ctx.resource` requires settings, and replaces a resource when they change. These never change."""
 
 
 class _Locks(Lasting):
-    """A lock for each account that is being changed."""
+    """A lock for each account that is being changed. A lock disappears once no request holds it or waits for it.
+
+    It is a resource of the mount, so that all requests share it. `Lasting` keeps it when the mount is reloaded.
+    """
 
     def __init__(self, _: _NoSettings) -> None:
         self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -42,7 +52,7 @@ async def locked(
     async with AsyncExitStack() as stack:
         try:
             async with asyncio.timeout(seconds_max or seconds_left()):
-                for name in sorted(set(names)):
+                for name in sorted(set(names)):  # All requests lock in the same order, which prevents deadlocks.
                     await stack.enter_async_context(held.locks.setdefault(name, asyncio.Lock()))
         except TimeoutError:
             raise Unavailable(f"{subject} is being changed by another request; try again") from None
@@ -60,5 +70,8 @@ async def latest_time_ns(ctx: MountContext) -> int:
 
 
 async def is_postponed(ctx: MountContext, task: str) -> bool:
-    """Tell whether a request has moved a task while that was waiting for their lock."""
+    """Tell whether a running task is now scheduled for a later time, so that it should return without doing its work.
+
+    A task calls this once it has its lock. A request that held the lock meanwhile may have scheduled the task again.
+    """
     return await ctx.atomically(lambda step: (step.planned(task) or 0) > step.now_ns)

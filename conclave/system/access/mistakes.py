@@ -1,4 +1,7 @@
-"""Why an explanation may mislead: a path that is probably mistyped, and templates that nobody has filled in.
+"""Hints for `policy explain`, which tells why policies allow or deny a request (`policies/explain.py`).
+
+A correct explanation can still mislead: the path may be mistyped, or a rule may have a template such as
+`{{identity.entity.name}}` that nobody has filled in.
 
 A missing mount or route is no mistake by itself, because a test server need not have the mounts of production.
 """
@@ -19,9 +22,11 @@ lazy from conclave.system.access.policies.lint import may_be_kv_path
 TEMPLATES_MAX: Final = 10
 """Templates that are tried for one request. Each try compiles the policies."""
 _MOUNT: Final = re.compile(r"(?:auth/)?[^/+]+/")
+"""Guesses the mount from a rule's path: its first segment, or two for an auth method."""
 _KV_MOUNT: Final = re.compile(r".+?/(?=(?:meta)?data/)")
+"""Guesses a kv-v2 mount from a rule's path: all before `data/` or `metadata/`."""
 _LABEL: Final = re.compile(r"\d+|(?<=[-_.])[a-z]{1,2}$")
-"""Tells siblings apart, such as `kv2`, `team-b` and `db-ro`."""
+"""A number or a short suffix, as in `kv2`, `team-b` and `db-ro`. Names that differ only there are distinct on purpose."""
 
 
 def likely_mistake(request: Resolved, policies: Iterable[Policy], owner: str) -> str:
@@ -30,6 +35,7 @@ def likely_mistake(request: Resolved, policies: Iterable[Policy], owner: str) ->
     namespace = request.view.namespace.path
     path = request.whole_path.removeprefix(namespace)
     if view.is_sealed or view.router.locate(path).mount:
+        # Nothing is guessed if the mount exists, or its namespace is sealed. `correction` reports a missing `data/`, if any.
         return request.correction
     rules = _rules_within(namespace, policies, owner)
     if _lacks_kv_folder(path, rules):
@@ -50,8 +56,12 @@ def _rules_within(namespace: str, policies: Iterable[Policy], owner: str) -> dic
 
 
 def _lacks_kv_folder(path: str, rules: Mapping[str, bool]) -> bool:
-    """Tell whether the rules show a kv-v2 mount that has no such path, and none grants the path as it is typed."""
-    relatives = []
+    """Tell whether a path seems to lack `data/` or `metadata/`, although nothing is mounted there.
+
+    A rule for `kv/data/*` suggests that `kv/` is a kv-v2 mount, which has no path `kv/app`. That is no mistake if another
+    rule grants the path as it is typed.
+    """
+    relatives = []  # the path below each such mount
     for pattern, is_granting in rules.items():
         covers_all = not pattern.strip("*")  # Such a rule says nothing about this mount.
         if is_granting and not covers_all and path.startswith(pattern.rstrip("*")):
@@ -73,7 +83,11 @@ def _meant_mount(path: str, rules: Mapping[str, bool], enabled: Iterable[str]) -
             return ""
         mounts.add(mount[0])
     segments = path.split("/")
-    near = [each for each in mounts if _is_typo("/".join(segments[: each.count("/")]), each[:-1])]
+    near = []
+    for candidate in mounts:
+        typed = "/".join(segments[: candidate.count("/")])  # as many segments as that mount has
+        if _is_typo(typed, candidate[:-1]):
+            near.append(candidate)
     return min(near, default="")
 
 
@@ -82,7 +96,8 @@ def _is_typo(typed: str, meant: str) -> bool:
     names = [typed.lower(), meant.lower()]
     if _LABEL.sub("", typed) == _LABEL.sub("", meant):
         return False
-    # Each pass drops the common prefix and reverses the names, so the second pass drops their common end.
+    # Each pass drops the common prefix and reverses the names, so the second pass drops their common end. Of "secert" and
+    # "secret", that leaves "er" and "re".
     for _ in ("start", "end"):
         names = [each.removeprefix(common_prefix(names))[::-1] for each in names]
     typed_rest, meant_rest = names
@@ -99,7 +114,9 @@ def skipped_templates(query: Query, found: Explanation) -> list[str]:
             templated += [(policy.name, rule) for rule in narrowed(policy, query).rules if rule.is_templated]
     sentences = []
     for number, (name, rule) in enumerate(templated[:TEMPLATES_MAX], 1):
-        filled = structs.replace(query, fill={rule.path: _fitted(rule.path, query.path)}.get)
+        # Imagine a person whose values make this rule fit the request. All other templates stay unfilled.
+        filled_paths = {rule.path: _fitted(rule.path, query.path)}
+        filled = structs.replace(query, fill=filled_paths.get)
         is_at_limit = number == TEMPLATES_MAX  # Later rules are not tried, so this rule is named in any case.
         if is_at_limit or result_of(explain(filled)) != result_of(found):
             sentences.append(
@@ -110,9 +127,13 @@ def skipped_templates(query: Query, found: Explanation) -> list[str]:
 
 
 def _fitted(template: str, path: str) -> str:
-    """Return a templated path with the segments of a request in place of its values."""
-    segments = for_any_entity(template).split("/")
+    """Return a templated path with the segments of a request in place of its values.
+
+    For the request "kv/kate/db", "kv/{{identity.entity.name}}/*" becomes "kv/kate/*".
+    """
+    segments = for_any_entity(template).split("/")  # Each segment with a template is now "+".
     given = dict(enumerate(path.split("/")))
+    # A last segment such as "{{identity.entity.name}}*" has become a bare "*", so it gets its value here.
     if segments[-1] == "*" and not template.endswith("/*"):
         segments[-1] = given.get(len(segments) - 1, "") + "*"
     return "/".join(given.get(index, each) if each == "+" else each for index, each in enumerate(segments))

@@ -1,5 +1,7 @@
 """Audit devices of the configuration: the leader keeps its table of devices in line with its `audit` blocks.
 
+The table is replicated, but each node has its own configuration. A device that comes from a block is *declared*.
+
 A new block creates a device, a changed block changes its device, and a removed block removes its device. Devices created
 through the API are not touched; a block with the path of such a device is logged as an error. The leader does all this in the
 same event loop iteration in which it becomes the leader, so no request bypasses a declared device.
@@ -37,7 +39,7 @@ class Changes(Struct, frozen=True):
 
     Attributes:
         removed: paths.
-        put: new devices, which have no key yet, and changed ones with their current key.
+        put: new devices, which have no key for their hashes yet, and changed ones with their current key.
         rejected: paths of blocks whose device was created through the API.
     """
 
@@ -104,7 +106,7 @@ class DeclaredAudit:
         self._broker = broker
         broker.blocks = declared
         self._random = random
-        self._scope = ENDED
+        self._scope = ENDED  # It is open only while this node is a leader that runs jobs (`start`).
 
     def start(self, scope: Scope) -> None:
         """Apply the configuration now, and again after each reload or failure."""
@@ -116,7 +118,11 @@ class DeclaredAudit:
         self._node.subscribe(scope, Event.STATE_REPLACED, lambda: None if self._node.leads else self.reconcile())
 
     async def reload(self, declared: Sequence[AuditDevice]) -> None:
-        """Like `declare`; also raise `ValueError` if changed blocks would leave a serving node only failing devices."""
+        """Like `declare`, but try changed blocks first.
+
+        Raises:
+            ValueError: as for `check`, or no device would work, so that this node would reject every request.
+        """
         if causes := await self._why_none_would_work(declared):
             for path in changes(self._broker.devices or [], declared).rejected:
                 causes += (
@@ -132,10 +138,11 @@ class DeclaredAudit:
         is_unchanged = list(declared) == list(broker.blocks)
         if is_unchanged or node.is_sealed or node.role.is_secondary:
             return ""
-        if causes := await why_all_fail(broker, devices_after(declared, broker.devices or [])):
+        devices_as_leader = devices_after(declared, broker.devices or [])
+        if causes := await why_all_fail(broker, devices_as_leader):
             return causes
-        # A standby keeps the leader's devices, with its new files, so those are tried as well. In an outage of its
-        # devices, it needs the new blocks all the same.
+        # A standby does not change the table. It keeps the leader's devices, and takes only their files from its new blocks,
+        # so that combination must work as well. If all its devices already fail, the new blocks are accepted all the same.
         if node.leads or broker.has_outage:
             return ""
         return await why_all_fail(broker, [each.with_file_of(declared) for each in broker.stored])
@@ -163,15 +170,13 @@ class DeclaredAudit:
         if not self._scope.is_open:
             return
         try:
-            is_proposed = self._propose()
+            self._propose()
         except (ClusterError, RequestError, StorageError) as error:
             log.warning("cannot apply the audit devices of the configuration yet", extra={"reason": str(error)})
-            is_proposed = False
-        if not is_proposed:
             self._reconcile_later()
 
-    def _propose(self) -> bool:
-        """Propose the changes, and use the new devices at once; return whether that succeeded."""
+    def _propose(self) -> None:
+        """Propose the changes, and use the new devices at once, before the changes are committed."""
         node = self._node
         view = node.writing(self._scope)
         table = AuditTable(view.area(AREA_AUDIT))
@@ -181,12 +186,12 @@ class DeclaredAudit:
                 "an audit block has the path of a device that was created through the API", extra={"device": path}
             )
         if not wanted.removed and not wanted.put:
-            return True
+            return
         for path in wanted.removed:
             table.remove(path)
             log.info("removing an audit device that is no longer declared", extra={"device": path})
         for device in wanted.put:
-            table.remove(device.path)
+            table.remove(device.path)  # `put` only adds, so a changed device is removed first.
             try:
                 table.put(structs.replace(device, key=device.key or self._random(KEY_BYTES)))
             except InvalidRequest as error:
@@ -197,7 +202,6 @@ class DeclaredAudit:
         node.propose(self._scope, view, self._on_result)
         self._broker.use(devices)
         node.publish(Event.RULES_CHANGED)
-        return True
 
     def _on_result(self, result: ProposalResult) -> None:
         if result not in (ProposalResult.COMMITTED, ProposalResult.NOTHING):
@@ -211,7 +215,7 @@ class DeclaredAudit:
         self.reconcile()
 
     def _compare(self) -> None:
-        """Warn if this node would change more than the files of the devices as the leader."""
+        """On a standby, warn if its blocks differ from the table in more than their files, which are each node's own."""
         table = AuditTable(self._node.reading().area(AREA_AUDIT))
         blocks = self._broker.blocks
         wanted = changes([each.with_file_of(blocks) for each in table.all()], blocks)

@@ -47,7 +47,7 @@ def address_of(url: str) -> libpq.Address:
         address = libpq.address(given)
     except libpq.AddressError as error:
         raise StoreMisconfigured(str(error)) from None
-    if given.get("service"):
+    if given.get("service"):  # `with_defaults` empties it once it has found the service's section.
         raise StoreMisconfigured("the service of connection_url or PGSERVICE is not in the service file")
     if not written and not given.keys() & {"host", "dbname"}:
         raise StoreMisconfigured("connection_url is missing; set it, VAULT_PG_CONNECTION_URL, or PGHOST")
@@ -70,7 +70,7 @@ class Hosts:
         self._address = address
         self._table = table
         self._order = list(range(len(address.hosts)))
-        self._logged: int | None = None
+        self._last_logged_host: int | None = None
         self._context: ssl.SSLContext | None = None
 
     @property
@@ -80,6 +80,7 @@ class Hosts:
 
     def try_last(self, host: int) -> None:
         """Prefer all other hosts."""
+        # False sorts first, so this host moves to the end, and the others keep their order.
         self._order.sort(key=lambda each: each == host)
 
     async def connect(self) -> Session:
@@ -98,9 +99,9 @@ class Hosts:
             after_rejection_seconds=AFTER_REJECTION_SECONDS,
         )
         session = await race.run(tuple(self._order))
-        self._order.sort(key=lambda each: each != session.host)
-        if session.host != self._logged:
-            self._logged = session.host
+        self._order.sort(key=lambda each: each != session.host)  # This moves the winner to the front.
+        if session.host != self._last_logged_host:
+            self._last_logged_host = session.host
             host, port = self._address.hosts[session.host]
             log.info("connected to PostgreSQL", extra={"host": host or "localhost", "port": port})
         return session
@@ -110,7 +111,8 @@ class Hosts:
             async with asyncio.timeout(self._address.connect_seconds or None):
                 connection = await self._log_in(host)
             try:
-                return Session(connection, host, await self._table.open(connection))
+                table_name = await self._table.open(connection)  # It also checks that the server is a writable primary.
+                return Session(connection, host, table_name)
             except BaseException:
                 connection.terminate()
                 raise
@@ -120,7 +122,7 @@ class Hosts:
             raise failures.explain(error) from None
 
     async def _log_in(self, host: int) -> asyncpg.Connection:
-        """Log in with TLS, without it, or in the two ways that `sslmode` allows."""
+        """Log in with TLS or without it. If `sslmode` allows both, as "prefer" does, they are tried in turn."""
         errors = []
         for uses_tls in self._address.uses_tls:
             try:
@@ -129,9 +131,9 @@ class Hosts:
                 errors.append(error)
                 if not failures.may_depend_on_tls(error):
                     break
-        raise failures.explain_login(
-            next((each for each in reversed(errors) if not failures.lacks_tls(each)), errors[0])
-        )
+        # Report the last error. That the server has no TLS is only reported if no attempt has failed for another reason.
+        other_errors = [each for each in errors if not failures.lacks_tls(each)]
+        raise failures.explain_login(other_errors[-1] if other_errors else errors[0])
 
     async def _open(self, host: int, *, uses_tls: bool) -> asyncpg.Connection:
         name, port = self._address.hosts[host]
@@ -149,7 +151,7 @@ class Hosts:
             target_session_attrs="any",  # `Table.open` asks the server itself, which also works through a pooler.
             krbsrvname=given.get("krbsrvname"),
             gsslib=given.get("gsslib"),
-            statement_cache_size=0,
+            statement_cache_size=0,  # `Session` prepares its statements itself, so that the server keeps none.
         )
 
     async def _load_tls(self) -> None:

@@ -1,6 +1,14 @@
-"""The paths of ACME. Each exists in four directories: the default one, and those of a role, an issuer, and both.
+"""The paths of ACME (RFC 8555), the protocol by which clients prove control of their names, and order certificates for them.
 
-All but the directory itself run on the leader, which has the nonces. Source: Vault's API page "PKI secrets engine".
+A *directory* is one set of ACME's paths. Its prefix selects the role and the issuer of the certificates (`directory.py`):
+
+    acme/    roles/ROLE/acme/    issuer/ISSUER/acme/    issuer/ISSUER/roles/ROLE/acme/
+
+Each path of the protocol exists under all four prefixes, so a handler's `issuer_ref` and `role` may be empty. Clients send
+no token. They sign their requests, each with a nonce from an earlier response (`exchange.py`). Only the leader has the
+nonces, so it serves all paths of the protocol except `directory`.
+
+Source: Vault's API page "PKI secrets engine".
 """
 
 from collections.abc import Awaitable, Callable
@@ -35,7 +43,8 @@ def _in_directories[Handler: Callable[..., Any]](name: str, **declaration: Any) 
 def _signed[Handler: Callable[..., Any]](name: str, storage_bound: str = "") -> Callable[[Handler], Handler]:
     """Declare a signed request in all four directories.
 
-    It needs no token, so `storage_bound` states in words what such a request can add to storage.
+    It needs no token, so `storage_bound` states in words what such a request can add to storage. A *group* in these texts is
+    one of the three groups of accounts, each with its own limits (`limits.py`).
     """
     return _in_directories(
         name, update=Signed, authenticated=False, body_bytes_max=BODY_BYTES_MAX, storage_bound=storage_bound
@@ -83,6 +92,7 @@ class AcmeOperations(ManagementOperations):
     @_in_directories("new-nonce", read=True, writes=True, authenticated=False)
     def acme_nonce(self, ctx: MountContext, issuer_ref: str = "", role: str = "") -> Response:
         """Return a nonce for an ACME request; also serves HEAD."""
+        # `writes=True` sends this read to the leader. HEAD gets the status 200, and GET gets 204 (RFC 8555, section 7.2).
         empty = Response(raw=b"", status=200 if ctx.request.query.get("method") == "HEAD" else 204)
         return _within(ctx, issuer_ref, role, lambda found: exchange.with_nonce(ctx, found, empty))
 
@@ -154,10 +164,12 @@ class AcmeOperations(ManagementOperations):
 
 
 def _serve(ctx: MountContext, issuer_ref: str, role: str, body: Signed, handler: exchange.Responder) -> Response:
+    """Verify a signed request in its directory, and let `handler` respond to it."""
     return _within(ctx, issuer_ref, role, lambda found: exchange.serve(ctx, found, body, handler))
 
 
 def _within[T](ctx: Context, issuer_ref: str, role: str, respond: Callable[[directory.Directory], T]) -> T | Response:
+    """Call `respond` with the request's directory; return ACME's error response if that does not exist, or is closed."""
     try:
         found = directory.find(ctx, issuer_ref, role)
     except Problem as problem:

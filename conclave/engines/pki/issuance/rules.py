@@ -18,7 +18,8 @@ from conclave.sdk.formats import matches_glob
 
 GLOB_STEPS_MAX: Final = 75_000
 """The work of all comparisons in one request, about 15 ms: enough for 256 usual names and 256 usual globs.
-A step is a unit of estimated work here, not an atomic step: looking at one pattern costs 1, and a full match costs more."""
+Comparisons run on the event loop, so a request with many long names would otherwise delay all others. A step is a unit of
+estimated work here, not an atomic step: looking at one pattern costs 1, and a full match costs more (`_matches`)."""
 _STEPS_PER_MATCH: Final = 8
 _STEPS_PER_STAR: Final = 2
 _CHARACTER_PAIRS_PER_STEP: Final = 256
@@ -50,7 +51,7 @@ class NameRules:
         self._role = role
         self._steps = 0
         self._shapes: dict[str, _Shape] = {}  # by pattern
-        self._domains = [role.domains]
+        self._domains = [role.domains]  # the fixed `allowed_domains`, and then those whose templates are filled in
         if role.domain_templates:
             self._domains.append(Domains.of(self._filled("allowed_domains", role.domain_templates)))
         # The role allows these names besides its domains.
@@ -87,7 +88,7 @@ class NameRules:
         """Whether the role allows a host name, a wildcard or an email address."""
         role = self._role
         name = folded(name)
-        mailbox, at, host = name.rpartition("@")
+        mailbox, at, host = name.rpartition("@")  # Without "@", `host` is the whole name.
         is_wildcard_email = bool(at) and "*" in host
         if "@" in mailbox or not host or is_wildcard_email:
             return False
@@ -100,6 +101,8 @@ class NameRules:
         parents = _parents(host) if role.allow_subdomains else []
         if not self._extra_names.isdisjoint((name, host, *parents)):
             return True
+        # If the role has the domain "example.com", `allow_subdomains` admits "db.example.com", because one of its parents is
+        # that domain. "example.com" itself needs `allow_bare_domains`.
         candidates = [name, host, *parents] if role.allow_bare_domains else parents
         for domains in self._domains:
             if not domains.names.isdisjoint(candidates):
@@ -178,13 +181,18 @@ class NameRules:
             )
 
     def _matches_name(self, globs: Sequence[str], name: str) -> bool:
-        """Compare without a final dot: "db." is the host "db", which "db.*" does not allow."""
+        """Like `_matches`, for a host name that may end in a dot.
+
+        "db." is the host "db", so the glob "db.*" must not allow it. Such a name is therefore compared without its dot, and
+        only with the globs that could match that dot: those that end in a dot or a star.
+        """
         if name.endswith("."):
             globs = [each.removesuffix(".") for each in globs if each.endswith((".", "*"))]
             name = name[:-1]
         return self._matches(globs, name)
 
     def _matches(self, patterns: Sequence[str], text: str) -> bool:
+        """Tell whether a text fits any of the globs; raise `InvalidRequest` once the request exceeds `GLOB_STEPS_MAX`."""
         if text in patterns:
             return True
         self._spend(len(patterns))
@@ -225,11 +233,13 @@ def check_key(role: Role, kind: KeyKind) -> None:
         raise InvalidRequest(f"role requires keys of type {role.key_type}")
     if role.key_type in ("rsa", "ec", "mldsa") and kind.bits < role.key_bits:
         raise InvalidRequest(f"role requires a minimum of a {role.key_bits}-bit key, but CSR's key is {kind.bits} bits")
+    # The smallest supported size also applies to a role of type "any".
     if kind.type == "rsa" and kind.bits < RSA_BITS[0]:
         raise InvalidRequest("RSA keys < 2048 bits are unsafe and not supported")
 
 
 def _parents(host: str) -> list[str]:
+    """Return the domains above a host: "example.com" and "com" for "db.example.com". Each keeps the host's final dot."""
     parents = []
     while "." in host[:-1]:
         host = host.partition(".")[2]

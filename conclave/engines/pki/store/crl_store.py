@@ -1,5 +1,9 @@
 """The CRL store of an authority: its CRL entries in the order of their revocation, and its published CRLs.
 
+A CRL is a signed list of revoked certificates; `crl.py` builds them. An *authority* is the issuers with one subject and key.
+Each revocation adds one *entry*, at the next *position*. A *full* CRL has all entries, and a *delta* CRL only those since a
+full one. Both omit the certificates that expired before the *cutoff*.
+
     ledgers/<authority>/state        a `CrlState`
     ledgers/<authority>/pages/<n>    the encoded entries of 128 consecutive positions
     ledgers/<authority>/full, delta  a `Published` CRL
@@ -7,8 +11,8 @@
 A published CRL holds no copy of its entries, only a `Selection` of them and the signed bytes around them. So publishing
 writes about a kilobyte to the log, whatever the size of the CRL.
 
-Invariant: the entries of a published selection never change. New entries get later positions, and tidy removes an entry only
-after CRLs with a later cutoff are published.
+Invariant: the entries of a published selection never change. New entries get later positions, and `tidy` removes
+an entry only after CRLs with a later cutoff are published.
 """
 
 import asyncio
@@ -23,7 +27,7 @@ from conclave.sdk import Storage
 PAGE_ENTRIES: Final = 128
 """A revocation rewrites one page, 6 KiB at most."""
 SMALL_PAGES_MAX: Final = 64
-"""Pages that one step reads, in about 2 ms."""
+"""The most pages that one atomic step reads, in about 2 ms."""
 FULL: Final = "full"
 DELTA: Final = "delta"
 
@@ -31,7 +35,7 @@ DELTA: Final = "delta"
 class CrlState(Struct, array_like=True):
     """The state of an authority's CRLs. New fields go last, with defaults."""
 
-    start: int = 0  # all entries before this position are past the cutoff
+    start: int = 0  # all entries before this position have expired before the cutoff
     end: int = 0  # the position of the next entry
     cutoff: int = 0  # CRLs omit entries that expired before this second
     crl_number: int = 0  # the last one; full and delta CRLs share the sequence (RFC 5280, section 5.2.3)
@@ -61,18 +65,22 @@ class Published(Struct, array_like=True, dict=True):
     """A signed CRL without its entries. New fields go last, with defaults."""
 
     number: int
-    revision: int
+    revision: int  # `CrlState.revision` when it was built
     this_update: int
     next_update: int
     selection: Selection
-    before: bytes
-    after: bytes
-    entry_bytes: int
+    before: bytes  # the CRL's DER up to its entries
+    after: bytes  # the DER after its entries, with the signature
+    entry_bytes: int  # the size of all selected entries together
     entry_count: int = -1  # -1: unknown, because an earlier release has built it
 
     @cached_property
     def assembled(self) -> dict[str, bytes]:
-        """The complete CRL by format, once a client has requested it; cached with the recalled record."""
+        """The complete CRL by format, once a client has requested it.
+
+        It is not stored. `CrlStore.published` uses `Storage.recall`, which returns the same cached object while the record
+        is unchanged. So later requests find this attribute, and the lock below, again.
+        """
         return {}
 
     @cached_property
@@ -161,5 +169,6 @@ class CrlStore:
             yield Entries(b"".join(chosen), len(chosen))
 
     def _page(self, number: int) -> tuple[str, list[tuple[int, int, bytes]]]:
+        """Return the storage path of a page, and its entries; a missing page has none."""
         path = f"{self._directory}/pages/{number}"
         return path, (self._storage.get(path, _Page) or _Page()).entries

@@ -1,5 +1,13 @@
 """Who gains and loses what by a change of grants or members, judged with the holders' real rules.
 
+A *grant* gives a person, a group or a role one level of access, such as `read`, at one path. It only adds to the *written*
+rules, which are those in the text of policies. A written rule can *stop* a grant, so that it has no effect, or *guard* it
+with an approval or with conditions (`core/policy/grants.py`). So a change may do less, or more, than its author expects.
+
+A *holder* is a set of policies and grants that apply together, such as those of one login (`holders.py`). For each holder,
+the preview compares the ACL before the change with that after it (`changes.py`). It uses only the rules *near* the change:
+those that can matter at the changed paths. Holders with the same such rules form one `Case`, which is compared once.
+
 A preview only informs. It has a budget, and says what it has not checked; it never stops the change.
 """
 
@@ -41,7 +49,7 @@ class Case(Struct):
     before: Acl
     after: Acl
     comparison: Comparison
-    rows: list[dict[str, Any]]
+    rows: list[dict[str, Any]]  # one for each pattern with a change: its `path`, `gains`, `loses` and `except`
 
 
 type Remarking = Callable[[Case], Awaitable[Iterable[str]]]
@@ -77,17 +85,21 @@ class Preview:
     async def compare_grants(
         self, holders: Sequence[Holder], gone: Sequence[Policy], new: Sequence[Policy], remark: Remarking
     ) -> None:
-        """Compare holders with and without some grants. The state may have them or not."""
+        """Compare each holder with the grants `gone` to the same holder with the grants `new`.
+
+        Both sides are built here, so it does not matter whether the change is already stored, or is only a dry run.
+        """
         changed_names = {each.name for each in (*gone, *new)}
 
         def holding(holder: Holder, grants: Sequence[Policy]) -> Holder:
+            # `assigned` has pairs of a name and its source, such as "group ops". A comparison ignores the source.
             others = tuple((name, source) for name, source in holder.assigned if name not in changed_names)
             return structs.replace(holder, assigned=others + tuple((each.name, "") for each in grants))
 
         pairs = [(holding(each, gone), holding(each, new)) for each in holders]
         gone_by_name = {each.name: each for each in gone}
         new_by_name = {each.name: each for each in new}
-        await self.compare(pairs, [*gone, *new], remark, gone_by_name, new_by_name)
+        await self.compare(pairs, [*gone, *new], remark, old=gone_by_name, new=new_by_name)
 
     async def compare(
         self,
@@ -97,14 +109,20 @@ class Preview:
         old: dict[str, Policy] | None = None,
         new: dict[str, Policy] | None = None,
     ) -> None:
-        """Compare each holder before and after a change. `old` and `new` count in place of what is stored."""
+        """Compare each holder before and after a change.
+
+        Args:
+            pairs: each holder as it is before the change, and as it is afterwards.
+            changed: the policies and grants whose paths are examined.
+            old, new: policies by name, which replace the stored ones before the change, and after it.
+        """
         reader = self._reader
         budget = Budget(self._reader.ctx, CPU_SECONDS_MAX)
         near = Near(reader, budget, [rule.path for each in changed for rule in each.all_rules])
         outcomes: dict[tuple[AclInputs, AclInputs], _Outcome] = {}
         try:
             async for before, after in budget.steps(pairs):
-                if ROOT in before.policies:
+                if ROOT in before.policies:  # It may do everything anyway.
                     continue
                 inputs_before = await near.inputs(_at_login(before), old or {})
                 inputs_after = await near.inputs(_at_login(after), new or {})
@@ -113,7 +131,7 @@ class Preview:
                     case = await self._case(budget, inputs_before, inputs_after)
                     outcomes[key] = _Outcome(case.rows, list(await remark(case)))
                 self._add(before, outcomes[key])
-        except Spent:
+        except Spent:  # The budget is used up.
             reader.note(NOT_CHECKED)
         except RequestError as error:
             reader.note(f"The effects are not checked: {' '.join(error.messages)}.")
@@ -125,7 +143,8 @@ class Preview:
         return Case(before, after, comparison, [row async for row in comparison.rows()])
 
     def _add(self, holder: Holder, outcome: _Outcome) -> None:
-        if holder.caveat and holder.kind != "role":  # All who can use a role get its rights.
+        # A role's caveat is left out, because all who can use the role get its rights.
+        if holder.caveat and holder.kind != "role":
             self._reader.caveat(holder.caveat)
         name = f"the group {holder.name}" if holder.kind == "group" else holder.name
         for row in outcome.rows:
@@ -135,8 +154,9 @@ class Preview:
             self._notes.setdefault(remark, {})[name] = None
 
     def data(self, name: str, summary: str, *, is_changed: bool) -> dict[str, Any]:
-        """Return the fields that all such responses have."""
+        """Return the fields that the responses to all changes of grants and members have."""
         notes = [f"{text} {_listed(names)}." if names else text for text, names in self._notes.items()]
+        # Warnings come first, so they are the last to be cut.
         notes.sort(key=lambda each: not each.startswith("Warning"))
         if len(notes) > NOTES_MAX:
             notes[NOTES_MAX:] = [f"There are {len(notes) - NOTES_MAX} more such notes."]
@@ -177,13 +197,13 @@ def obstacles(reader: Reader, acl: Acl, name: str, operation: Operation, path: s
     request_target, _, _ = judged(reader.ctx, path, operation, {}, lambda: acl)
     target = request_target.of(operation)
     effect = acl.effect(target)
-    deciding = acl.covering(target)[:1]
+    deciding = acl.covering(target)[:1]  # the written rule that decides, if there is any
     if any(each.permissions.grants and operation in each.permissions.capabilities for each in deciding):
         return  # A written rule gives the operation, so the holder does not need the grant.
     causes = [cause for rule, cause in effect.stopped if name in rule.permissions.policies]
     if causes:
         yield causes[0], _STOPS
-    elif acl.is_added(target, operation):
+    elif acl.is_added(target, operation):  # The operation comes from grants alone.
         at_other_routes = (rule for route, rule in acl.guards(target, operation) if not route.needs_grant)
         for guard in (*effect.guards, *at_other_routes):
             is_written = not acl.rules.by_path.keys().isdisjoint(guard.written)
@@ -198,7 +218,10 @@ def _effect_of(guard: Covering) -> str:
 
 
 def named(acl: Acl, rule: Covering) -> str:
-    """Return the words for a written rule in a message. Of a denial, they name only the policies that deny."""
+    """Return the words for a written rule in a message: "the rule for kv/* in the policy ops".
+
+    Several policies may have a rule for that path. If some of them deny, only these are named.
+    """
     sources = frozenset().union(
         *(acl.rules.by_path[each].sources for each in rule.written if each in acl.rules.by_path)
     )
@@ -209,7 +232,7 @@ def named(acl: Acl, rule: Covering) -> str:
 def givers(reader: Reader, acl: Acl, operation: Operation, path: str, besides: str = "") -> Iterator[str]:
     """Yield words for each policy and grant that gives an operation at a path, except the grant named `besides`."""
     target = target_at(reader.view, path)
-    for rule in acl.covering(target)[:1]:
+    for rule in acl.covering(target)[:1]:  # Of the written rules, only the first one decides.
         if rule.permissions.grants:
             yield from (f"policy {each}" for each in sorted(granting(rule.permissions.sources, operation)))
     effect = acl.effect(target)

@@ -1,4 +1,10 @@
-"""Removes a subject's grants at a path. That is one small step, which needs neither their object nor a preview."""
+"""Removes the grants of a person, a group or a role (the *grantee*) at a path, and tells what access remains.
+
+A *grant* gives one level of access, such as `read`, to an *object*: a secret, a folder, a role or a key (`core/grants/`).
+
+The removal itself is one small atomic step. It comes first, so it works even if the object no longer exists, or if the
+preview of its effects fails (`preview.py`). The rest of this module only words the response.
+"""
 
 from functools import partial
 from typing import Any, Final
@@ -34,8 +40,11 @@ class Removal:
         self._preview = preview.Preview(reader)
 
     async def run(self, ctx: RequestContext, *, is_dry: bool) -> dict[str, Any]:
-        """Return the response. `ctx` is that of the request."""
-        gone, policies = self._find(self._reader.ctx) if is_dry else await ctx.atomically(self._remove)
+        """Remove the grants unless `is_dry`, and return the response. `ctx` is that of the request."""
+        if is_dry:
+            gone, policies = self._find(self._reader.ctx)
+        else:
+            gone, policies = await ctx.atomically(self._remove)
         if gone:
             await self._describe(gone, policies)
             summary = f"loses the grant to {' and '.join(each.grant.level for each in gone)} {self._path}"
@@ -46,7 +55,7 @@ class Removal:
         return data | {"removed": [each.grant.name for each in gone]}
 
     def _find(self, ctx: RequestContext) -> tuple[list[Held], list[Policy]]:
-        """Return the grants to end, and their rules; raises `PermissionDenied`."""
+        """Return the grants to end, and a `Policy` with the rules of each; raises `PermissionDenied`."""
         require_assigning(ctx, self._grantee)
         gone = [each for each in held_by(ctx.view, self._grantee.subjects(ctx)) if each.path == self._path]
         for each in gone:
@@ -63,6 +72,7 @@ class Removal:
     # -- wording --
 
     async def _describe(self, gone: list[Held], policies: list[Policy]) -> None:
+        # Only a grant for secrets has a `data_rule`. The others are for a role or a key, which may have issued credentials.
         if any(not each.grant.terms.data_rule for each in gone):
             self._preview.note(
                 "No lease is revoked: credentials and certificates from this grant stay valid until they end."
@@ -75,7 +85,11 @@ class Removal:
             self._reader.note("The remaining access is not checked; run `access who`.")
 
     async def _describe_nothing(self) -> None:
-        """Raise `InvalidRequest` if the path is a mistake, so that nobody believes that the access has ended."""
+        """Add the notes for a path where the grantee has no grant: where its grants are, and what else gives access here.
+
+        Raises:
+            InvalidRequest: the path is a mistake. After a success, the client would believe that the access has ended.
+        """
         reader = self._reader
         paths = sorted({each.path for each in held_by(reader.view, self._grantee.subjects(reader.ctx))})
         similar = [each for each in paths if each.strip("/").lower() == self._path.strip("/").lower()]
@@ -83,8 +97,9 @@ class Removal:
             raise InvalidRequest(f"{self._grantee.name} has no grant at {self._path}, but at {similar[0]}")
         if paths:
             self._preview.note(f"The grants of {self._grantee.name} are at {', '.join(paths[:PATHS_SHOWN_MAX])}.")
-        is_unmounted = located(reader.view, self._path)[1].mount is None
-        if is_unmounted:
+        _, location = located(reader.view, self._path)
+        if location.mount is None:
+            # If the path resembles that of a grant, it is probably mistyped. `object_at` below then raises the error.
             meant_path = await reader.ctx.in_thread(partial(nearest, self._path, paths))
             if not meant_path:
                 self._preview.note(f"Nothing is mounted at {self._path}. Grants end with their mount.")
@@ -92,6 +107,7 @@ class Removal:
         found = await object_at(reader, self._path)
         self._preview.note(await doubt_about(reader, found))
         await self._note_other_role_ids(found.place.mount.uuid, self._path.removeprefix(found.place.start))
+        # The highest level includes all others, so its rules cover every request that a grant here could have allowed.
         widest_level = list(found.kind.levels)[-1]
         terms = found.terms(widest_level)
         rules = tuple(Rule(found.place.start + path, frozenset(names)) for path, names in terms.capabilities.items())
@@ -102,7 +118,7 @@ class Removal:
         await self._preview.compare(unchanged, widest, partial(self._remarks, widest))
 
     async def _remarks(self, policies: list[Policy], case: preview.Case) -> list[str]:
-        """Name what still gives access where the grants did."""
+        """Name what still gives access where the grants did. `Preview` ends each sentence with the names of the holders."""
         still_given: dict[str, set[Operation]] = {}
         rules = [rule for each in policies for rule in each.all_rules]
         async for rule, pattern in case.comparison.steps(await preview.places(case, rules)):
@@ -112,12 +128,17 @@ class Removal:
         starts = [
             f"The {giver} still gives {', '.join(sorted(each))} there to" for giver, each in sorted(still_given.items())
         ]
+        # A removed grant may have demanded an approval. A row that loses "read with approval" and gains "read" shows that.
         if any(f"{name} with approval" in row["loses"] for row in case.rows for name in row["gains"]):
             starts.append("Warning: a wider rule then applies without the approval, to")
         return starts
 
     async def _note_other_role_ids(self, mount_uuid: str, path: str) -> None:
-        """Each role id of an AppRole has its own entity, whose tokens keep its grants."""
+        """Add a note if another entity of the grantee's AppRole still has a grant at this path.
+
+        Each role id has its own entity. So after a role has got a new id, tokens from the former id keep the grants of the
+        former entity, which this removal does not reach.
+        """
         reader = self._reader
         person = self._grantee.person
         if person is None:

@@ -1,8 +1,15 @@
-"""Finds segments with this cluster's id whose entries its log lacks, as after `raft recover` or a start from an old disk.
+"""Detects that a cluster has lost writes which its archive still has, as after `raft recover` or a start from an old disk.
 
-The buffer proves that for the times that it covers. A restart loses it, and the archive may be unreachable until then. So the
-leader stores the *breaks* of the log: the times without entries around each change of the term. A primary also sends them
-with each base, because the archive may have lost the same entries, and then only a secondary has them.
+An *archive* is a continuous backup: the log's entries in *segments*, and snapshots, which are called *bases*
+(`storage/archive/segment.py`). A segment is *ahead* if it has this cluster's id, but ends with an entry that the log lacks.
+
+The *buffer* has the recent entries in memory (`buffer.py`), so a recent segment is simply compared with it. But a restart
+empties the buffer, and the archive may have been unreachable until then. So the leader also stores the *breaks* of the log:
+the times without entries around each change of the term. If the log has no entry between 12:00:00 and 12:00:03, an archived
+entry from 12:00:01 is a lost one. In a dict of breaks, each key is the start of a break, and its value is the end.
+
+A primary also sends its breaks with each base. The archive may have lost the same entries as the primary, and then only a
+secondary has them. By the breaks, that secondary finds out that it is ahead (`lacks`).
 """
 
 from typing import Final
@@ -24,21 +31,29 @@ from conclave.system.backup.archive_settings import (
 from conclave.system.backup.archiving.buffer import Buffer
 
 _EVERYTHING_NS: Final = 2**63 - 1
-"""The archiver lowers it as soon as an archive continues the log."""
+"""As `abandoned_ns`, this gives up an archive's writes of any time. The archiver lowers that field as soon as the archive
+continues the log, so that a later loss is noticed."""
 
 
 def is_ahead(node: LocalNode, buffer: Buffer, settings: ArchiveSettings, header: Header) -> bool:
     """Tell whether a segment of this cluster ends with an entry that is not in this node's log."""
     time_ns = header.last.time_ns
-    if header.owner != node.membership.cluster_id or time_ns <= settings.abandoned_ns or buffer.continues(header.last):
+    is_given_up = time_ns <= settings.abandoned_ns  # The loss of writes up to that time was accepted.
+    if header.owner != node.membership.cluster_id or is_given_up or buffer.continues(header.last):
         return False
+    # The buffer does not have the entry. Unless the entry is older than the buffer, that proves that the log lacks it.
     if header.last.index >= buffer.first_index or time_ns > buffer.first_time_ns:
         return True
     return is_in_break(time_ns, stored_breaks(node) | buffer.breaks)
 
 
 def lacks(header: Header, time_ns: int) -> bool:
-    """Tell whether the owner of a segment with a new base has lost its earlier entry with this time."""
+    """Tell whether the cluster that writes an archive has lost an entry, which the caller got from it earlier.
+
+    Args:
+        header: of a segment with a new base, which has the writer's breaks.
+        time_ns: the cluster's time of that entry.
+    """
     return time_ns > header.last.time_ns or is_in_break(time_ns, header.breaks or {})
 
 
@@ -51,14 +66,20 @@ def is_in_break(time_ns: int, breaks: dict[int, int]) -> bool:
 
 
 def store_breaks(buffer: Buffer, view: StateView) -> None:
-    """Add the buffer's breaks to the stored ones."""
+    """Add the buffer's breaks to the stored ones, and keep the newest `BREAKS_MAX`."""
     stored = read_breaks(view)
-    if (breaks := dict(sorted((stored | buffer.breaks).items())[-BREAKS_MAX:])) != stored:
+    oldest_first = sorted((stored | buffer.breaks).items())
+    breaks = dict(oldest_first[-BREAKS_MAX:])
+    if breaks != stored:
         store_fixed(view, BREAKS_KEY, breaks)
 
 
 def abandon_history(view: StateView) -> None:
-    """Give up the log so far, before its time goes back. Its segments would look like lost writes."""
+    """Delete the stored breaks, and give up all writes that are archived so far.
+
+    A secondary calls this when its time goes back to that of its primary. The segments that it has archived would then be
+    from the future, and so look like lost writes.
+    """
     store_fixed(view, BREAKS_KEY, None)
     archives = read_archives(view)
     store_archives(view, {name: structs.replace(it, abandoned_ns=_EVERYTHING_NS) for name, it in archives.items()})

@@ -1,8 +1,12 @@
 """The senders of one leader. They exist while the cluster has webhooks, and end with leadership or a restore.
 
-Each sender has a task and a connection of its own, so no receiver delays another. Three loops serve all of them: one follows
-the registrations, one follows the log for the idle senders, and one saves their progress in batches. A new leader repeats
-the deliveries that were not saved.
+A *sender* delivers the events of one webhook to its URL, the *receiver* (`sender.py`). Each sender has a task and a
+connection of its own, so no receiver delays another. Three loops serve all senders:
+
+* One follows the *registrations*, the records that list all webhooks (`records.py`), and starts, updates and stops senders.
+* One reads the log of events for the *idle* senders: those that have reached its end.
+* One saves the senders' *progress* in batches. That includes each sender's *cursor*, its position in the log of events. A new
+  leader starts at the saved cursors, so it repeats the deliveries that were not saved.
 """
 
 import asyncio
@@ -53,8 +57,9 @@ class Deliveries:
         self._rules = rules
         self._senders: dict[str, _Running] = {}  # by the webhook's id
         self._unsaved: dict[str, None] = {}  # ids, in the order of their changes
-        self._has_changes = asyncio.Event()
-        self._has_rows = asyncio.Event()
+        # Each of these wakes one of the three loops.
+        self._has_changes = asyncio.Event()  # of the registrations
+        self._has_rows = asyncio.Event()  # new ones in the log of events
         self._has_unsaved = asyncio.Event()
         scope.defer(self._senders.clear)
         scope.defer(node.store.overlay.subscribe(EVENT_TABLE, lambda _index, _key: self._has_rows.set()))
@@ -68,6 +73,7 @@ class Deliveries:
         self._has_changes.set()
 
     async def _repeat(self, is_due: asyncio.Event, work: Callable[[], Awaitable[None]]) -> None:
+        """Run `work` whenever `is_due` is set, and again after a failure."""
         while self.scope.is_open:
             await is_due.wait()
             is_due.clear()
@@ -79,6 +85,7 @@ class Deliveries:
                 is_due.set()
 
     async def _follow_registrations(self) -> None:
+        # The ids of the running senders are included, so that those of deleted webhooks are stopped.
         ids = self._senders.keys() | self._node.reading().area(AREA_REGISTRATIONS).list()
         async for webhook_id in cooperatively(ids, SENDERS_AT_ONCE):
             self._follow_registration(webhook_id)
@@ -105,13 +112,14 @@ class Deliveries:
         while idle := [sender for sender, _ in self._senders.values() if sender.is_idle]:
             try:
                 batch = read_batch(self._node.reading(), min(sender.progress.cursor for sender in idle))
-            except CursorExpired:  # Each sender finds out itself whether it has a gap.
+            except CursorExpired:
+                # The log has dropped events after the oldest cursor. Each sender finds out itself whether it has missed any.
                 for sender in idle:
                     sender.wake()
                 break
             async for sender in cooperatively(idle, SENDERS_AT_ONCE):
                 sender.offer(batch)
-            if batch.size < EVENTS_AT_ONCE:
+            if batch.size < EVENTS_AT_ONCE:  # This is the end of the log.
                 break
             await asyncio.sleep(0)
         await asyncio.sleep(FOLLOW_SECONDS)
@@ -123,7 +131,7 @@ class Deliveries:
     async def _save(self) -> None:
         await asyncio.sleep(SAVE_SECONDS)
         ids = iter(self._unsaved)
-        self._unsaved = {}
+        self._unsaved = {}  # Ids that change or fail from now on wait for the next call.
         while piece := list(islice(ids, SAVED_AT_ONCE)):
             is_saved = False
             with contextlib.suppress(ClusterError, Unavailable):  # no majority, too much in flight, or a restore

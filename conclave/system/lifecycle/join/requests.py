@@ -1,12 +1,18 @@
 """Requests to another node's API: to join its cluster, or to exchange addresses.
 
-`fetch_challenge` fetches a challenge that only a holder of the unseal key can decrypt. `send_proof` sends the proof and
-the node's certificate request, and returns its membership. `exchange_addresses` is for members that have both moved.
-Requests are plain HTTP/1.1 in a thread, with limits for every wait and size, and TLS as in `retry_join` and `operator
-raft join`. `core/seal/join_proofs.py` verifies proofs; `cluster/node/discovery.py` defines the exchange of addresses.
+A join takes two requests. `fetch_challenge` fetches a *challenge* that only a holder of the unseal key can decrypt. From
+that, the caller computes a *proof* (`core/seal/join_proofs.py`). `send_proof` sends the proof and the node's certificate
+request, and returns the node's membership.
 
-If an `http://` address turns out to serve TLS, the request is repeated with HTTPS. Only the first request of a join or an
-exchange finds that out, because it has nothing to hide. Nothing ever falls back from HTTPS to HTTP.
+`exchange_addresses` is for two members that have both moved, so that neither knows the other's cluster address
+(`cluster/node/discovery.py`).
+
+Requests are plain HTTP/1.1 in a thread, with limits for every wait and size. Their TLS settings are those of `retry_join` or
+`operator raft join`.
+
+If an `http://` address turns out to serve TLS, the request is repeated with HTTPS. By then, it has been sent unencrypted. So
+only the first request of a join or an exchange does this, because it contains no secret. Nothing ever falls back from HTTPS
+to HTTP.
 
 Source: Vault's pages "Integrated storage" and "sys/storage/raft".
 """
@@ -82,7 +88,7 @@ class Challenge(Struct, frozen=True):
 
     challenge: bytes
     seal_config: SealConfig
-    needs_tls: bool = False  # although the target has an `http://` address
+    needs_tls: bool = False  # The target's `http://` address serves only TLS, so send the proof to `target.over_tls()`.
 
 
 class JoinFailed(Exception):
@@ -129,7 +135,7 @@ async def fetch_challenge(target: JoinTarget, node_id: str) -> Challenge:
 
 
 def _seal_config(data: dict[str, Any]) -> SealConfig:
-    if "automatic_seal" not in data:
+    if "automatic_seal" not in data:  # The cluster is unsealed with key shares.
         return SealConfig(int(data["seal_config"]["secret_shares"]), int(data["seal_config"]["secret_threshold"]))
     config = SealConfig.decode(base64.b64decode(data["automatic_seal"], validate=True))
     if config.stored_key is None:
@@ -190,7 +196,7 @@ async def _post_first(
     try:
         return target, await _post(target, path, fields, seconds_max=seconds_max)
     except JoinFailed as error:
-        if not isinstance(error.__cause__, _NeedsTls):
+        if not isinstance(error.__cause__, _NeedsTls):  # `_post` raises `JoinFailed` from the error of `_send`.
             raise
     target = target.over_tls()
     return target, await _post(target, path, fields, seconds_max=seconds_max)
@@ -204,6 +210,7 @@ async def _post(
     try:
         status, response = await asyncio.to_thread(_send, target, "POST", path, body, seconds_max)
     except (Unreachable, OSError, ValueError) as error:
+        # The client's `Unreachable` wraps the error of the socket or of TLS, which has the details.
         raise JoinFailed(_unreachable(target.leader_api_address, error.__cause__ or error)) from error
     try:
         decoded = msgspec.json.decode(response)
@@ -245,6 +252,7 @@ def _send(target: JoinTarget, method: str, path: str, body: bytes | None, second
 def _tls_context(target: JoinTarget) -> ssl.SSLContext:
     client_pem = f"{target.client_key_pem}\n{target.client_certificate_pem}" if target.client_certificate_pem else None
     authorities = target.authority_pem
+    # If the file is unreadable or invalid now, `authority_pem` from its first reading applies.
     if target.authority_file:
         with contextlib.suppress(OSError, ValueError):
             authorities = certificates(Path(target.authority_file).read_bytes(), target.authority_file)

@@ -1,8 +1,11 @@
 """Ceremonies: operations that need a quorum of share holders, one share at a time: new shares, or a new root token.
 
-A ceremony is started, gets a nonce, and collects shares up to the threshold. It exists in the memory of the leader; after a
-change of leader it must be started again, as in Vault. The shares are verified before anything is created. With an
-automatic seal, they are the recovery keys.
+The unseal key is split into *shares*, and any *threshold* of them, a *quorum*, gives the key again. With an automatic seal,
+the shares are the recovery keys.
+
+A ceremony is started, and gets a *nonce*, a random id that each holder must send with a share. It then collects shares up to
+the threshold, and checks their key before anything is created. It exists in the memory of the leader; after a change of
+leader it must be started again, as in Vault.
 
     Rekey          a new unseal key or recovery key in new shares, and a new root key (`root_key_rotation.py`)
     RootGeneration a root token, returned encrypted with the caller's one-time password or PGP key
@@ -68,7 +71,20 @@ class NewToken(Struct, frozen=True):
 
 
 class Rekey:
-    """One rekeying at a time. It ends when the new shares are in effect, or when it is cancelled."""
+    """One rekeying at a time. It ends when the new shares are in effect, or when it is cancelled.
+
+    1. `start` sets the number of new shares, and their threshold.
+    2. `give` takes the current shares. The one that reaches the threshold, the *last share*, creates the new ones.
+    3. With `needs_verification`, `verify` then takes a quorum of the new shares, to prove that their holders have them.
+    4. The caller puts the new shares into effect, and calls `finish`.
+
+    Attributes:
+        config: that of the new shares; None unless a rekeying is in progress.
+        has_backup: whether the caller also stores the new shares, encrypted with the PGP keys of their holders.
+        ends_batch_tokens: whether the caller also revokes all batch tokens.
+        quorum: the `quorum_digest` of the entered shares, by which these can fetch the new shares again if the response is
+            lost (`system/keys/routes/rekeying.py`). Empty before the last share, and with verification.
+    """
 
     def __init__(self) -> None:
         self.nonce = ""
@@ -77,12 +93,14 @@ class Rekey:
         self.has_backup = False
         self.ends_batch_tokens = False
         self.verification_nonce = ""
-        self.quorum = ""  # the `quorum_digest` of the entered shares; empty before the last one, and with verification
+        self.quorum = ""
         self._prepared: NewShares | None = None
         self._progress = Progress()
         self._verification = Progress()
         self._unverified: NewShares | None = None
-        self._created: dict[bytes, NewShares] = {}  # by the last share, until they take effect
+        # At most one item: the last share, and the new shares that wait to take effect. If the caller fails to store them,
+        # that one share gets them again.
+        self._created: dict[bytes, NewShares] = {}
         self._sender_id = ""  # the client that has entered the last share
 
     @property
@@ -133,7 +151,12 @@ class Rekey:
         has_backup: bool = False,
         ends_batch_tokens: bool = False,
     ) -> None:
-        """Start a rekeying; errors as for `check`. Shares for PGP keys are `prepared` now, and shown to a quorum later."""
+        """Start a rekeying; errors as for `check`.
+
+        Args:
+            prepared: for holders with PGP keys: the new shares, which the caller has already created and encrypted. They
+                are only returned once a quorum has entered its shares.
+        """
         self.check(config)
         self.nonce = new_uuid(random)
         self.config = config
@@ -144,7 +167,7 @@ class Rekey:
 
     def cancel(self) -> None:
         """Discard everything."""
-        self.__init__()  # type: ignore[misc]  # a new start is what a cancelled one is
+        self.__init__()  # type: ignore[misc]  # This resets every attribute.
 
     def give(
         self, text: str, nonce: str, threshold: int, verify_key: VerifyKey, random: Random, *, client_id: str
@@ -152,7 +175,8 @@ class Rekey:
         """Enter one of the current shares; return the new ones once the threshold is reached, else None.
 
         Without verification, the caller puts them into effect and then calls `finish`. If that fails, entering the last share
-        again is enough for another attempt. That needs the same `client_id`, not an empty one: the share may have leaked.
+        again is enough for another attempt. Somebody else may know that one share, so the attempt must come from the same
+        `client_id`. An empty id never counts as the same.
 
         Raises:
             InvalidRequest: none is in progress, the nonce is wrong, or the shares are wrong (then all are discarded).
@@ -165,9 +189,10 @@ class Rekey:
         if self._unverified is not None:
             raise InvalidRequest("rekey operation already finished; verification must be performed")
         is_same_sender = bool(client_id) and client_id == self._sender_id
-        if is_same_sender and share in self._created and not self._progress.count:
+        repeats_last_share = share in self._created and not self._progress.count  # No new quorum is being collected.
+        if is_same_sender and repeats_last_share:
             return self._created[share]
-        entered = (*self._progress.shares, share)
+        entered = (*self._progress.shares, share)  # At the threshold, `add` returns the key, and discards the shares.
         key = self._progress.add(share, threshold=threshold)
         if key is None:
             return None
@@ -207,7 +232,8 @@ class Rekey:
             raise InvalidRequest(
                 f'incorrect nonce supplied; nonce for this verify operation is "{self.verification_nonce}"'
             )
-        if share in self._created and not self._verification.count:
+        repeats_last_share = share in self._created and not self._verification.count
+        if repeats_last_share:
             return created
         restored = self._verification.add(share, threshold=created.config.secret_threshold)
         if restored is None:

@@ -1,4 +1,9 @@
-"""The search page, and the suggestions below the search field of every page: secrets, people, policies and roles."""
+"""The search page, and the suggestions below the search field of every page: secrets, people, policies and roles.
+
+The API's `sys/search` finds the secrets, a page at a time. Policies and roles (`named.py`), and people and groups, are
+looked up separately, and appear only on the first page. To *fold* a text is to bring it into the form that the search
+compares, without differences of case (`core/search/entries.py`).
+"""
 
 import unicodedata
 from collections.abc import Sequence
@@ -44,10 +49,13 @@ class Hit(NamedTuple):
 
 
 class Hits(NamedTuple):
-    shown: Sequence[Hit] = ()
-    next_after: str = ""
+    """Everything that a search has found, for the templates."""
+
+    shown: Sequence[Hit] = ()  # secrets
+    next_after: str = ""  # the cursor of the next page; empty on the last one
     warnings: Sequence[str] = ()
     error: str = ""
+    # The folders that a policy grants by `+`, as "apps/+/", but whose names the token cannot list. They were not searched.
     unknown_folders: Sequence[str] = ()
     named: Sequence[Hit] = ()  # policies and roles
     people: Sequence[Hit] = ()  # and groups
@@ -63,7 +71,7 @@ async def search(ctx: PageContext) -> Response:
 
 @page(SEARCH, view="folder")
 async def search_named_folder(ctx: PageContext) -> Response:
-    """Search an unknown folder, whose `+` segments the person has filled in."""
+    """Search one of `Hits.unknown_folders`, after the person has typed a name for each `+` in it."""
     path = "".join(clean_value(name).strip("/") + "/" for name in ctx.query.getlist("segment"))
     return ctx.redirect(ctx.url(SEARCH, query=ctx.query.get("query"), path=path))
 
@@ -98,32 +106,40 @@ async def _find(ctx: PageContext, query: str, prefix: str, limit: int) -> Hits:
     if len(people) > limit:
         warnings.append("There are more people and groups; add a word.")
     return Hits(
-        [_hit(ctx, each, words, permissions) for each in results],
-        reply.data["next"],
-        warnings,
+        shown=[_hit(ctx, each, words, permissions) for each in results],
+        next_after=reply.data["next"],
+        warnings=warnings,
         unknown_folders=reply.data.get("unknown_folders", ()),
-        named=[Hit(_marked(path, words), ctx.url(path), [], [], 0) for path in named],
+        named=[_plain_hit(path, ctx.url(path), words) for path in named],
         people=people[:limit],
     )
 
 
 async def _people(ctx: PageContext, query: str, words: list[str], prefix: str, limit: int) -> list[Hit]:
     """Return up to `limit` entities, and as many groups, that the token may list and open."""
-    labels: dict[str, str] = {}
+    # This uses the same look-up as a form's field that offers entities or groups (`forms/references.py`).
+    labels: dict[str, str] = {}  # by the API path of the entity or group
     for reference, suffix in ((ENTITIES, ""), (GROUPS, " (group)")):
-        if (folder := references.list_path(reference)).startswith(prefix):
-            options = await references.options_of(ctx, ctx.path, reference, limit, search=query)
-            labels |= {
-                folder + each.id: each.label + suffix for each in references.worth_offering(reference, options or ())
-            }
+        folder = references.list_path(reference)
+        if not folder.startswith(prefix):  # The search is limited to another path.
+            continue
+        options = await references.options_of(ctx, ctx.path, reference, limit, search=query)
+        for option in references.worth_offering(reference, options or ()):
+            labels[folder + option.id] = option.label + suffix
+    # An entity links to the page `PERSON` if the token may open that, so `identity_address` needs that permission, too.
     permissions = await ctx.api.permissions([PERSON, *labels] if labels else [])
     addresses = {path: answers.identity_address(ctx, permissions, path) for path in labels}
-    return [Hit(_marked(labels[path], words), address, [], [], 0) for path, address in addresses.items() if address]
+    return [_plain_hit(labels[path], address, words) for path, address in addresses.items() if address]
+
+
+def _plain_hit(text: str, address: str, words: list[str]) -> Hit:
+    return Hit(_marked(text, words), address, key_names=[], metadata=[], more=0)
 
 
 def _pages_of(result: dict[str, Any]) -> list[str]:
     """Return the API paths that show a secret, the best one first."""
-    directories = ("data/", "metadata/") if result["version"] == 2 else ("",)
+    is_versioned = result["version"] == 2  # This is the version of the kv engine, not that of the secret.
+    directories = ("data/", "metadata/") if is_versioned else ("",)
     return [result["mount"] + directory + result["path"] for directory in directories]
 
 
@@ -142,7 +158,11 @@ def _hit(ctx: PageContext, result: dict[str, Any], words: list[str], permissions
 
 
 def _marked(text: str, words: Sequence[str]) -> Marked:
-    """Divide a text by the occurrences of folded words. Folding changes lengths: "ß" matches "ss"."""
+    """Divide a text into the pieces that match one of the folded words, and those that do not.
+
+    Folding changes lengths, so a position in the folded text is not one in the original. Each letter is therefore folded
+    alone. For the word "ss", "Maße" is folded to "masse", and becomes [("Ma", False), ("ß", True), ("e", False)].
+    """
     if len(text) > MARKED_CHARACTERS_MAX:
         text = text[:MARKED_CHARACTERS_MAX] + "…"
     letters: list[str] = []  # each with its accents
@@ -161,5 +181,5 @@ def _marked(text: str, words: Sequence[str]) -> Marked:
         while start >= 0:
             matching.update(letter_places[start : start + len(word)])
             start = whole.find(word, start + len(word))
-    runs = groupby(range(len(letters)), matching.__contains__)
+    runs = groupby(range(len(letters)), key=lambda place: place in matching)
     return [("".join(letters[place] for place in run), is_match) for is_match, run in runs]

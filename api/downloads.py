@@ -14,13 +14,18 @@ from conclave.sdk.errors import RequestError
 log = logging.getLogger(__name__)
 
 SEND_SECONDS_MAX: Final = 60.0
-"""Time limit for one piece of a download, because the state must not stay open for a slow client."""
+"""Time limit for sending one piece. The download of a snapshot keeps the state open, which a slow client must not
+prolong."""
 
 
 async def send_download(
     download: Download, headers: Iterable[tuple[bytes, bytes]], http_request: HttpRequest, send: Send
 ) -> None:
-    """Send a file, and close it. A client recognizes an interrupted one by its missing last, empty chunk."""
+    """Send a download, and close it.
+
+    The status 200 goes out first, so a later failure is only logged. The client notices the failure because the body lacks
+    the empty chunk that ends a complete response.
+    """
     try:
         async with asyncio.timeout(SEND_SECONDS_MAX):
             await send({"type": "http.response.start", "status": 200, "headers": list(headers)})

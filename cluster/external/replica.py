@@ -1,4 +1,8 @@
-"""One node's part in a log that an external store keeps.
+"""One node's part in a log that an external store keeps: a loop that follows the store, and leads when its turn comes.
+
+The *head* is the store's record of who leads and where the log ends (`records.py`). A node becomes the leader by a *claim*:
+a compare-and-swap of the head. An idle leader on etcd keeps its read lease by *renewals*, which leave the head as it is. A
+follower that misses such a leader must first stop the renewals with a *challenge* (`election.py`). The loop is:
 
     read the head ▸ check its history ▸ catch up ▸ claim it, if its leader is gone ▸ lead until the term is over
 
@@ -72,15 +76,15 @@ class StoreReplica:
 
     Args:
         raft_id: random, and new for each process.
-        state: empty.
-        accepted_index: see `history.record_loss`.
+        state: must be empty; the replica loads it from the store.
+        accepted_index: if the store has lost entries, the last one whose loss an operator has accepted; otherwise 0.
         directory: for temporary files.
 
     Attributes:
         head: the newest one that this node follows; None while it has no cluster.
         is_sealed: set by `set_sealed`.
         check_records: see `Compaction`.
-        on_read_lease: as in `ClusterNode`.
+        on_read_lease: gets the expiry of the read lease (0.0: none) and the commit index; see `ClusterNode`.
         on_objection: called when this node starts or ceases to follow the store.
         defers_claim: tells whether this node leaves the next term to fitter ones.
     """
@@ -117,19 +121,19 @@ class StoreReplica:
         self._runtime = runtime
         self._clock = runtime.clock
         self._election = Election(raft_id, timing)
-        self._cache = Cache(stored, machine, state, self._applied)
-        self._rounds = ReadRounds(self._request_read_index, runtime.clock, 0)
+        self._cache = Cache(stored, machine, state, self._publish_progress)
+        self._rounds = ReadRounds(self._request_read_index, runtime.clock, first_context=0)
         self._health = health
         self._repairs = RepairSchedule(health, runtime.clock)
-        self._watch = Watch()
+        self._watch = Watch()  # its waiters test their conditions again at each `_publish_progress`
         self._leadership: Leadership | None = None
         self._is_claiming = False
         self._objection = LOADING
         self._founding_id = ""  # of a cluster that this node is founding
-        self._heard_at = 0.0  # of the last batch from a leader
+        self._heard_at = 0.0  # when the last batch from a leader arrived; 0.0: never
         self._steps_begun = self._steps_ended = 0
-        self._stepping = asyncio.Lock()
-        self._is_due = asyncio.Event()
+        self._stepping = asyncio.Lock()  # keeps `bootstrap` and a step apart
+        self._is_due = asyncio.Event()  # set to start the next step without a pause
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -151,7 +155,7 @@ class StoreReplica:
 
     async def stop(self) -> None:
         """Resign if this node leads, and fail all waits."""
-        await self.step_down(float("inf"))
+        await self.step_down(pause_seconds=float("inf"))
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -175,6 +179,7 @@ class StoreReplica:
         """The id of the leader; 0: unknown."""
         if self.head is None or self._objection:
             return 0
+        # The head can still name this node after its term has ended.
         is_former = self.head.leader == self._raft_id and self.node_state is not NodeState.LEADER
         return 0 if is_former else self.head.leader
 
@@ -258,13 +263,17 @@ class StoreReplica:
         if known is None or self._objection or head.cluster_id != known.cluster_id:
             return
         if head.term.number < known.term.number or not head.includes(self._cache.index, self._cache.term):
-            return  # it is late, or the next read of the head will object
+            # Either the batch is from an earlier term, or its history lacks this node's last entry. In the second case, the
+            # next step reads the head and objects.
+            return
         if self._leadership is not None:
             # Another node has taken over. So this node's next write fails, and ends its term.
             self._leadership.show_presence()
             return
         self._heard_at = self._clock()
-        self._election.leader_heard(self._heard_at)  # also of a renewal that a challenge has overtaken
+        # Even a head that is older than the known one shows that the leader lives. That happens if a challenge has replaced
+        # the head while the report of a renewal was on its way.
+        self._election.leader_heard(self._heard_at)
         if head.serial >= known.serial:
             self._follow(head)
         self._cache.offer(head, batch)
@@ -277,7 +286,8 @@ class StoreReplica:
         if self._leadership is not None:
             self._leadership.show_presence()
         elif peer == self.leader:
-            if not self._heard_at:  # It could not hear of any renewal so far.
+            # Without a connection, this node could not hear of renewals, so the silence so far is not the leader's fault.
+            if not self._heard_at:
                 self._election.leader_heard(self._clock())
             self._rounds.retry(at_once=True)
 
@@ -314,14 +324,14 @@ class StoreReplica:
             )
 
     def consider_repair(self) -> None:
-        """Start a repair that is due. A leader ends its term for it, even without a successor."""
+        """Load this node's state from the store again, if a repair is due. A leader resigns, even without a successor."""
         if self._repairs.is_due:
-            self.resign(0)
+            self.resign(pause_seconds=0)
             self._is_due.set()
 
     def _resign_if_sealed(self) -> None:
         if self.is_sealed and self.head is not None and self.head.is_founded:
-            self.resign(0)
+            self.resign(pause_seconds=0)
 
     # -- founding --
 
@@ -384,9 +394,9 @@ class StoreReplica:
                 await self._step()
                 if self._leadership is not None:
                     await self._lead(self._leadership)
-            except Outdated:
+            except Outdated:  # The store has changed while the step read it.
                 self._is_due.set()
-            except StoreError:
+            except StoreError:  # The store's outage must not count as the leader's silence.
                 self._election.forget()
             except StorageError as error:
                 await self._back_off(f"cannot load the state: {error}")
@@ -397,16 +407,16 @@ class StoreReplica:
                 await self._back_off(objection)
             self._steps_ended = self._steps_begun
             self._rounds.retry(at_once=False)
-            self._applied()
+            self._publish_progress()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._pause_seconds()):
                     await self._is_due.wait()
 
     async def _back_off(self, objection: str) -> None:
         """Pause, because the next attempt may load the whole state again, and leave the next term to a healthy node."""
-        self._object(objection)
+        self._set_objection(objection)
         self._election.hold_off(self._clock() + 2 * self._timing.silence_seconds)
-        self._applied()
+        self._publish_progress()
         await asyncio.sleep(self._timing.silence_seconds)
 
     def _pause_seconds(self) -> float:
@@ -431,24 +441,26 @@ class StoreReplica:
                 await self._reject_history(head, applied, objection)
                 return
             if head is None or not (head.is_founded or head.cluster_id == self._founding_id):
-                self._stored.forget_failed_write()  # of a founding; no further write would end that fault
-                self._object("")
+                # There is no cluster to follow yet. If a write of this node's founding has failed, only a successful write
+                # would clear that fault, and none will come.
+                self._stored.forget_failed_write()
+                self._set_objection("")
                 return
             if self.head is known:  # otherwise, the leader has sent a newer one
                 self._follow(head)
             if self._repairs.is_due and cache.index:
                 await self._repair()
             await cache.catch_up(head, head.committed)
-            self._object("")
+            self._set_objection("")
             await self._stand_for_election(head)
 
     async def _reject_history(self, head: Head | None, applied: history.Position, objection: str) -> None:
         """Handle a store that does not continue this node's history: object, unless the loss is accepted, and record it."""
         if head is None:
-            self._object(objection)
+            self._set_objection(objection)
             return
         if not history.is_accepted(head, applied, self._accepted_index):
-            self._object(objection)
+            self._set_objection(objection)
         if await history.record_loss(self._stored, head, applied, self._accepted_index):
             await asyncio.sleep(self._timing.fast_poll_seconds)  # The write may fail each time.
             self._is_due.set()
@@ -476,7 +488,10 @@ class StoreReplica:
             self._repairs.copy_ended()
 
     async def _drop_failed_founding(self, head: Head | None) -> bool:
-        """Become detached again if this node's term as the founder has ended too early; return whether it has."""
+        """Become detached again if the founder's term has ended before the first records were complete.
+
+        Returns whether this node has dropped the founding. `head` is the one that was just read from the store.
+        """
         known = self.head
         if known is None or known.is_founded:
             return False
@@ -500,7 +515,7 @@ class StoreReplica:
             self._observer.leader_changed(head.leader)
             self._rounds.retry(at_once=True)
 
-    def _object(self, objection: str) -> None:
+    def _set_objection(self, objection: str) -> None:
         if objection and objection != self._objection:
             if objection == history.BEHIND:
                 log.warning("this node waits", extra={"reason": objection})
@@ -509,7 +524,7 @@ class StoreReplica:
         self._objection = objection
         self.on_objection()
 
-    def _applied(self) -> None:
+    def _publish_progress(self) -> None:
         leadership = self._leadership
         self.on_read_lease(0.0 if leadership is None else leadership.lease_until, self._cache.index)
         self._watch.notify()
@@ -520,7 +535,10 @@ class StoreReplica:
         wanted = old.claimed_by(self._raft_id)
         self._is_claiming = True
         try:
-            head = await self._stored.append(old, wanted, Batch(wanted.term, old.index + 1, [b""]))
+            # A term begins with an empty entry.
+            first_batch = Batch(wanted.term, first_index=old.index + 1, entries=[b""])
+            head = await self._stored.append(old, wanted, first_batch)
+            # The claim is lost if another write came first, or if a later leader's head has arrived during the call.
             if head is None or (self.head is not None and self.head.serial > head.serial):
                 return
             self._follow(head)
@@ -569,4 +587,4 @@ class StoreReplica:
         if node_state is not self.node_state:
             self.node_state = node_state
             self._machine.node_state_changed(node_state, self.head.term.number if self.head is not None else 0)
-        self._applied()
+        self._publish_progress()

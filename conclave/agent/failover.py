@@ -1,6 +1,8 @@
 """Chooses among the addresses of a cluster and its secondaries: the active node if one is known, otherwise a standby.
 
-Each node has a thread that asks `sys/health`, so a frozen node delays neither a request nor the checks of the others.
+Each `Node` is a thread (a `Worker` of `threads.py`) that asks one address for `sys/health`, so a frozen node delays neither
+a request nor the checks of the others. `Nodes` collects the results and ranks the nodes. `Failover` sends each request in
+that order.
 """
 
 import enum
@@ -23,7 +25,7 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 3.0
 """The pause between health checks while a node is active."""
 SEARCH_SECONDS_MAX: Final = 1.0
-"""The longest pause while none is."""
+"""The longest pause between health checks while no node is active."""
 CHECK_TIMEOUT_SECONDS: Final = 2.0
 _DR_SECONDARY_STATUS: Final = 472
 _DOWN_REASONS: Final = {501: "not initialized", 503: "sealed"}
@@ -38,6 +40,10 @@ class State(enum.IntEnum):
     SECONDARY = 3  # it may have been promoted since its last check
     DOWN = 4
 
+    @property
+    def may_serve(self) -> bool:
+        return self not in (State.SECONDARY, State.DOWN)
+
 
 class Node(Worker):
     """One address, and its health checks; `reason` says why it does not serve."""
@@ -47,20 +53,21 @@ class Node(Worker):
         self.address = upstream.settings.address
         self.state = State.UNKNOWN
         self.reason = ""
-        self.failed_at = 0.0
+        self.failed_at = 0.0  # the monotonic time at which it was last found down
         self._upstream = upstream
         self._nodes = nodes
-        self._searches = 0
+        self._searches = 0  # checks in a row while no node was active
 
     @override
     def step(self) -> float:
-        self._nodes.record(self, *self._check())
+        state, reason = self._check()
+        self._nodes.record(self, state, reason)
         if self._nodes.has_active:
             self._searches = 0
             pause = CHECK_SECONDS
         else:
             self._searches += 1
-            pause = backoff_seconds(self._searches, 0.1, SEARCH_SECONDS_MAX)
+            pause = backoff_seconds(self._searches, first_seconds=0.1, longest_seconds=SEARCH_SECONDS_MAX)
         return time.time() + pause
 
     def _check(self) -> tuple[State, str]:
@@ -125,9 +132,12 @@ class Nodes:
             node.reason = reason
             if state is State.DOWN:
                 node.failed_at = time.monotonic()
-            is_down = all(each.state >= State.SECONDARY for each in self.members)
-            self.down_since = (self.down_since or time.monotonic()) if is_down else None
-        if is_down or state < State.SECONDARY:
+            are_all_down = not any(each.state.may_serve for each in self.members)
+            if not are_all_down:
+                self.down_since = None
+            elif not self.down_since:
+                self.down_since = time.monotonic()
+        if are_all_down or state.may_serve:
             self._is_known.set()
         if state is before:
             return
@@ -138,7 +148,7 @@ class Nodes:
                 follower()
         else:
             log.info("node is available", extra={"address": address, "state": state.name.lower()})
-        if before is State.ACTIVE or state is State.DOWN:
+        if before is State.ACTIVE or state is State.DOWN:  # Another node may take over, so check all of them now.
             for each in self.members:
                 each.wake()
 
@@ -162,7 +172,8 @@ class Failover(Upstream):
             try:
                 reply = self._send_to(node, request, timeout_seconds)
             except CommandError as error:
-                if is_unrouted(error) or (isinstance(error, NoResponse) and not error.is_sent):
+                was_never_sent = isinstance(error, NoResponse) and not error.is_sent
+                if was_never_sent or is_unrouted(error):
                     continue
                 raise
             if not _outage_in(reply):
@@ -173,7 +184,7 @@ class Failover(Upstream):
         try:
             reply = self.upstreams[node.address].send(request, timeout_seconds)
         except CommandError as error:
-            if not is_unrouted(error):  # Other paths may work.
+            if not is_unrouted(error):  # A proxy that blocks this path may pass other paths on.
                 self.nodes.report_failed(node, str(error))
             raise
         if reason := _outage_in(reply):

@@ -9,12 +9,13 @@ lazy from conclave.crypto.pgp.keys import PgpError, binary_key
 
 
 def public_keys(names: str) -> list[str]:
-    """Read a comma-separated list of files.
+    """Read a comma-separated list of files. A name may start with "@", which is ignored.
 
     Raises:
         CommandError, TextError: a file cannot be read, or has no public key. A private key is never sent.
     """
-    return [_read(name) for name in (clean_value(part).removeprefix("@") for part in names.split(",")) if name]
+    file_names = (clean_value(part).removeprefix("@") for part in names.split(","))
+    return [_read(name) for name in file_names if name]
 
 
 def public_key(name: str) -> str:

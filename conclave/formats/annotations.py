@@ -1,7 +1,7 @@
 """Looks inside `type` aliases, for code that inspects annotations. Pure.
 
 `typing.get_origin` and `get_args` do not look inside them. So without this module, a field of the type
-`type Owner = Annotated[str, needs(…)]` would silently lose its mark.
+`type Owner = Annotated[str, needs(…)]` would silently lose its metadata, here `needs(…)`.
 """
 
 from collections.abc import Iterator
@@ -12,14 +12,15 @@ def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset(
     """Return an annotation as if each of its aliases were written out. An alias within itself stays as it is."""
     origin = get_origin(annotation)
     arguments = get_args(annotation)
-    alias = origin or annotation
+    alias = origin or annotation  # For a generic alias with arguments, such as `Many[int]`, the origin is the alias.
     if isinstance(alias, TypeAliasType):
-        if alias in _enclosing:
+        if alias in _enclosing:  # It is being written out already, as in `type Tree = list[Tree]`.
             return annotation
         return unaliased(_value_of(alias, arguments), _enclosing | {alias})
     if origin is Annotated:
-        return Annotated[unaliased(arguments[0], _enclosing), *arguments[1:]]
-    if origin is None or origin is Literal:
+        annotated, *metadata = arguments
+        return Annotated[unaliased(annotated, _enclosing), *metadata]
+    if origin is None or origin is Literal:  # The arguments of a `Literal` are values, not types.
         return annotation
     inner = tuple(unaliased(each, _enclosing) for each in arguments)
     return annotation if inner == arguments else origin[inner]

@@ -8,13 +8,14 @@ from conclave.ui.client import Permissions
 from conclave.ui.mounts import Mount
 
 MOUNTS_SHOWN_MAX: Final = 10
-"""The start page lists all."""
+"""Limit of the secrets engines in the sidebar. The start page lists all of them."""
 HIDDEN_KINDS: Final = ("system", "identity")
-"""Each has one mount, which is not shown among the secrets engines."""
+"""Each of these kinds has one mount, which is not shown among the secrets engines."""
 
 CHANGES_PATH: Final = "sys/internal/ui/changes"
 """The stream of events for an open page."""
 EVENT_ROUTES: Final = ("sys/events/subscribe/*", "sys/events/subscribe/kv*")
+"""The paths at which a page may subscribe to events, in the order of preference."""
 MOUNT_EVENTS: Final = ("sys/mounts/*", "sys/auth/*")
 """The paths of the events that change the sidebar."""
 
@@ -37,7 +38,7 @@ class Entry(NamedTuple):
     label: str
     icon: str
     path: str
-    needs: tuple[tuple[str, str], ...] = ()
+    needs: tuple[tuple[str, str], ...] = ()  # pairs of an API path and a capability; one of them is enough
     covers: tuple[str, ...] = ()  # other paths below which it is the current entry
     is_only_in_root: bool = False  # namespaces do not have it
     badge: str = ""
@@ -51,7 +52,9 @@ SECTIONS: Final = {
             "Guided setups",
             "plus",
             "sys/guides",
-            tuple((path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki", NEW_ARCHIVE)),
+            needs=tuple(
+                (path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki", NEW_ARCHIVE)
+            ),
         ),
     ),
     "Access": (
@@ -59,45 +62,47 @@ SECTIONS: Final = {
             "People",
             "person",
             PEOPLE,
-            ((PEOPLE, "list"), ("identity/entity/name/", "list"), (PERSON, "read")),
-            ("identity/entity", PERSON, "sys/access/revoke"),
+            needs=((PEOPLE, "list"), ("identity/entity/name/", "list"), (PERSON, "read")),
+            covers=("identity/entity", PERSON, "sys/access/revoke"),
         ),
         Entry(
             "Groups",
             "people",
             "identity/group/id/",
-            (("identity/group/id/", "list"), ("identity/group/name/", "list")),
-            ("identity/group",),
+            needs=(("identity/group/id/", "list"), ("identity/group/name/", "list")),
+            covers=("identity/group",),
         ),
-        Entry("Policies", "shield", POLICIES, ((POLICIES, "list"),), ("sys/policies/",)),
-        Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
+        Entry("Policies", "shield", POLICIES, needs=((POLICIES, "list"),), covers=("sys/policies/",)),
+        Entry("Auth methods", "door", "sys/auth", needs=(("sys/auth", "read"),), covers=("auth/",)),
         Entry(
             "Tokens",
             "ticket",
             "auth/token/accessors/",
-            (("auth/token/accessors/", "list"), ("auth/token/create", "update"), ("auth/token/lookup", "update")),
-            ("auth/token/",),
+            needs=(("auth/token/accessors/", "list"), ("auth/token/create", "update"), ("auth/token/lookup", "update")),
+            covers=("auth/token/",),
         ),
         Entry(
             "Leases",
             "clock",
             "sys/leases/lookup/",
-            # The default policy's rule for `sys/leases/lookup` can deny the top level to one who may list all below it.
-            (("sys/leases/lookup/", "list"), ("sys/leases/lookup/auth/", "list")),
-            ("sys/leases/",),
+            # The default policy has a rule for exactly `sys/leases/lookup`. It can keep a token from listing the top level,
+            # although the token may list everything below. So a folder below is tested, too.
+            needs=(("sys/leases/lookup/", "list"), ("sys/leases/lookup/auth/", "list")),
+            covers=("sys/leases/",),
         ),
     ),
     "System": (
         Entry("Cluster", "cluster", "sys/cluster", is_only_in_root=True),
-        Entry("Recovery", "history", RECOVERY_PATH, ((LOADED_SNAPSHOTS, "list"),), is_only_in_root=True),
-        Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
+        Entry("Recovery", "history", RECOVERY_PATH, needs=((LOADED_SNAPSHOTS, "list"),), is_only_in_root=True),
+        Entry("Namespaces", "layers", "sys/namespaces/", needs=(("sys/namespaces/", "list"),)),
         Entry("Report", "file", "sys/reports/findings", covers=("sys/reports/",)),
-        Entry("Audit search", "eye", AUDIT_SEARCH, ((AUDIT_SEARCH, "sudo"),), is_only_in_root=True),
+        Entry("Audit search", "eye", AUDIT_SEARCH, needs=((AUDIT_SEARCH, "sudo"),), is_only_in_root=True),
         Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),
-        Entry("Settings", "sliders", "sys/", (("sys/mounts", "read"),)),
+        Entry("Settings", "sliders", "sys/", needs=(("sys/mounts", "read"),)),
     ),
 }
 NEEDED_PATHS: Final = [path for entries in SECTIONS.values() for entry in entries for path, _ in entry.needs]
+"""The paths at which `context.py` queries the token's capabilities, so that `sidebar` can test each entry's `needs`."""
 
 _ICONS: Final = {
     "aws": "cloud",
@@ -174,5 +179,8 @@ def _is_below(path: str, prefix: str) -> bool:
 
 
 def events_route(permissions: Permissions) -> str:
-    """Return the path at which the token may subscribe; "" if none is known. Trying would fill the audit log with denials."""
+    """Return the path at which the token may subscribe to events; "" if there is none.
+
+    It is also "" if the token may not query its capabilities, because trying would fill the audit log with denials.
+    """
     return next((path for path in EVENT_ROUTES if permissions.is_known and permissions.allows(path, "read")), "")

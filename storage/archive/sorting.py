@@ -1,7 +1,10 @@
 """Applies any number of changes to sorted records, in bounded memory: an external merge sort.
 
 Storage keys are hashes, so changes in the order of the log would touch the pages of a B-tree at random, and keep all of them
-in memory. Source: Knuth, The Art of Computer Programming, section 5.4.
+in memory. Instead, changes are collected until they reach `RUN_BYTES`, sorted, and written to a temporary file as one *run*.
+A run is stored in *blocks*. `applied_to` merges all runs with the records, and reads each run one block at a time.
+
+Source: Knuth, The Art of Computer Programming, section 5.4.
 """
 
 import contextlib
@@ -9,7 +12,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 from msgspec import msgpack
 
@@ -29,14 +32,20 @@ _Block = tuple[list[bytes], list[bytes | None]]
 _decode_block = msgpack.Decoder(_Block).decode
 
 
+class _StoredBlock(NamedTuple):
+    offset: int
+    length: int
+    checksum: int
+
+
 class SortedChanges:
     """Changes, as sorted runs in an unnamed file of this directory. Its methods block on the disk, and raise `Full`."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._file: IO[bytes] | None = None
-        self._runs: list[list[tuple[int, int, int]]] = []  # the offset, length and checksum of each block
-        self._newest: dict[bytes, bytes | None] = {}
+        self._runs: list[list[_StoredBlock]] = []  # oldest first
+        self._newest: dict[bytes, bytes | None] = {}  # the changes that are in no run yet; None deletes a record
         self._newest_bytes = 0
 
     def add(self, write_set: WriteSet, size_bytes: int) -> None:
@@ -72,8 +81,12 @@ class SortedChanges:
 
     def _write_run(self) -> None:
         file = self._file = self._file or new_spool(self._directory)
-        blocks = map(msgpack.encode, self._newest_blocks())
-        self._runs.append([(file.tell(), file.write(block), checksum(block)) for block in blocks])
+        run = []
+        for block in map(msgpack.encode, self._newest_blocks()):
+            offset = file.tell()
+            length = file.write(block)
+            run.append(_StoredBlock(offset, length, checksum(block)))
+        self._runs.append(run)
         file.flush()
         self._newest = {}
         self._newest_bytes = 0
@@ -81,6 +94,7 @@ class SortedChanges:
     def _newest_blocks(self) -> Iterator[_Block]:
         keys = sorted(self._newest)
         values = list(map(self._newest.__getitem__, keys))
+        # For each change, the estimated size of all changes up to and including it. A block has at least one change.
         ends = list(accumulate([KEY_BYTES_MIN + len(value or b"") for value in values]))
         start = 0
         while start < len(keys):
@@ -88,7 +102,7 @@ class SortedChanges:
             yield keys[start:end], values[start:end]
             start = end
 
-    def _read_run(self, run: list[tuple[int, int, int]]) -> Iterator[_Block]:
+    def _read_run(self, run: list[_StoredBlock]) -> Iterator[_Block]:
         assert self._file is not None, "runs are in the file"
         for offset, length, expected in run:
             self._file.seek(offset)
@@ -102,16 +116,21 @@ class _Cursor:
 
     def __init__(self, blocks: Iterator[_Block]) -> None:
         self._blocks = blocks
-        self._count_min = 0
+        self._count_min = 0  # half the length of the last block; with no more keys than this, `fill` reads the next
         self.keys: list[bytes] = []
         self._values: list[bytes | None] = []
 
     def fill(self) -> bool:
-        """Return whether changes are left. It keeps half a block ready, so that a step of the merge advances all runs."""
+        """Read ahead if few changes are in memory, and return whether any are left.
+
+        A round of the merge goes only as far as the cursor whose keys in memory end first. So each cursor keeps at least half
+        a block ready, and a round advances all runs.
+        """
         while len(self.keys) <= self._count_min and (block := next(self._blocks, None)) is not None:
-            self.keys += block[0]
-            self._values += block[1]
-            self._count_min = len(block[0]) // 2
+            keys, values = block
+            self.keys += keys
+            self._values += values
+            self._count_min = len(keys) // 2
         return bool(self.keys)
 
     def take(self, last_key: bytes) -> Iterator[tuple[bytes, bytes | None]]:

@@ -24,6 +24,7 @@ SHARE_BYTES_MIN: Final = 16
 
 
 def _tables() -> tuple[bytes, bytes]:
+    # The powers of 3, and their logarithms. The 255 powers are stored twice, so that a sum of two logarithms needs no modulo.
     exponents = bytearray(510)
     logarithms = bytearray(256)
     value = 1
@@ -67,6 +68,8 @@ def split(secret: bytes, *, total: int, threshold: int, random: Callable[[int], 
         raise ValueError("a secret is split into 1 to 255 shares, with a threshold of 2 or more, at most all of them")
     if total == 1:
         return [secret]
+    # Each byte of the secret has its own polynomial. Row d of `coefficients` has the coefficient of x**d of all of them.
+    # Row 0 is the secret. `drawn` has the random coefficients byte by byte, and the slices regroup them as the other rows.
     drawn = b"".join(random(threshold - 1) for _ in secret)
     coefficients = [secret, *(drawn[degree :: threshold - 1] for degree in range(threshold - 1))]
     return [
@@ -108,6 +111,7 @@ def _distinct_coordinates(count: int, random: Callable[[int], bytes]) -> list[in
 
 
 def _random_below(bound: int, random: Callable[[int], bytes]) -> int:
+    # A byte at or above the last multiple of `bound` is drawn again, because it would favor the small results.
     limit = 256 - 256 % bound
     while True:
         value = random(1)[0]
@@ -133,6 +137,11 @@ def _weights_at_zero(xs: Sequence[int]) -> list[int]:
 
 def _weighted_sum(rows: Sequence[bytes], weights: Sequence[int]) -> bytes:
     """Multiply each byte of a row by the row's weight, and add the rows. Only the weights decide about the steps."""
+    # A row is one large integer, so each operation works on all its bytes at once. The loop is Horner's rule over the bits of
+    # the weights, from the highest: double the total, then add each row whose weight has this bit. Adding is exclusive or.
+    #
+    # To double a byte is to shift it left, and to add 0x1B if its top bit was set. `carries` has a 1 in each such byte. The
+    # shift moves that top bit into the next byte, where `carries << 8` removes it. So 0x80 becomes 0x1B.
     length = len(rows[0])
     ones = int.from_bytes(b"\x01" * length)
     numbers = [int.from_bytes(row) for row in rows]

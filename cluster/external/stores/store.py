@@ -1,7 +1,9 @@
 """The interface of an external store: ordered keys, and one conditional transaction.
 
-Keys are ASCII, and ordered by their bytes. The caller limits the time of each call by cancelling it, and repeats it; a driver
-does neither. After a failed or cancelled call, a driver prefers another connection or host.
+A *driver* implements `Store` for PostgreSQL or etcd. Its caller is `cluster/external/log.py`, which builds the log on it.
+
+Keys are ASCII, and ordered by their bytes. Time limits and retries are left to the caller, which cancels a call that takes
+too long. After a failed or cancelled call, a driver prefers another connection or host.
 """
 
 from collections.abc import Sequence
@@ -12,7 +14,7 @@ from msgspec import Struct
 from conclave.cluster.errors import ClusterError
 
 CHANGE_BYTES_MAX: Final = 1400 << 10
-"""The values of one change, without the head. A request to etcd has at most 1.5 MiB by default."""
+"""Limit of the values in `Change.puts` together. A request to etcd has at most 1.5 MiB by default."""
 
 
 class StoreError(ClusterError):
@@ -29,7 +31,7 @@ class Change(Struct, frozen=True):
     Attributes:
         new: the next value of `key`.
         puts: further keys to set.
-        deleted: the keys from the first of these up to, and without, the second. They include no key that is set.
+        deleted: a range of keys to delete, as (start, exclusive end). It includes no key that this change sets.
     """
 
     key: str
@@ -40,7 +42,10 @@ class Change(Struct, frozen=True):
 
     @property
     def is_renewal(self) -> bool:
-        """Whether it changes nothing. It still succeeds only on a store that accepts writes."""
+        """Whether it only compares `key`, as when an idle leader renews its read lease.
+
+        Although a renewal changes nothing, it succeeds only on a store that accepts writes.
+        """
         return self.old == self.new and not self.puts and self.deleted is None
 
 
@@ -48,8 +53,8 @@ class Store(Protocol):
     """A connection to a store. Several calls may be in progress at once.
 
     Attributes:
-        has_history: whether the store keeps old values. Then a renewal must add none, and no read may show a change
-            that can still be lost.
+        has_history: whether the store keeps the old values of its keys, as etcd does. Then a renewal must add nothing to
+            that history, and no read may show a change that can still be lost.
     """
 
     has_history: bool = False

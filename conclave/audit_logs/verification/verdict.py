@@ -1,4 +1,8 @@
-"""Compares the segments of all files with each other and with the checkpoints, and names what is wrong. Pure.
+"""The last stage of verifying audit files: names the records that were changed, removed, inserted or reordered. Pure.
+
+A node writes its records in *runs*: uninterrupted series under one key, numbered from 1. The ids of its runs ascend. The
+cluster stores a *checkpoint* for each run, with the number of its last confirmed record. A record is *authentic* if its MAC
+is right (`core/audit/chain/links.py`).
 
 The records of one device on one node have one order: by run, then by number. Files may come in any order, but each must hold
 an uninterrupted part of it. A finding is at the first line that differs from what the node wrote.
@@ -42,7 +46,7 @@ class Kind(StrEnum):
 
 
 class Scope(Struct, frozen=True):
-    """The part of a log that the files are meant to be; `nodes` is empty for all."""
+    """What the files are meant to cover, from the flags `-node` and `-allow-missing-…`; `nodes` is empty for all nodes."""
 
     nodes: tuple[str, ...] = ()
     may_lack_start: bool = False
@@ -61,7 +65,7 @@ class Finding(Struct, frozen=True):
 
 
 class NodeSummary(Struct, frozen=True):
-    """The authentic records of one device on one node; the `unconfirmed` ones follow the checkpoints of their runs."""
+    """The authentic records of one device on one node. The `unconfirmed` ones are later than their run's checkpoint."""
 
     device: str
     node: str
@@ -147,12 +151,12 @@ def judge(
 ) -> Verdict:
     """Return the verdict on these files.
 
-    `ends_ns`: see `ReplacedKeys`.
+    `ends_ns` has the date at which each earlier key of the MACs was replaced, by its epoch; see `ReplacedKeys`.
     """
-    return _Judge(sorted(scans, key=_age), checkpoints, scope, ends_ns).verdict()
+    return _Judge(sorted(scans, key=_start_of_file), checkpoints, scope, ends_ns).verdict()
 
 
-def _age(scan: Scan) -> tuple[str, str, int]:
+def _start_of_file(scan: Scan) -> tuple[str, str, int]:
     if not scan.segments:
         return "", "", 0
     segment = scan.segments[0]
@@ -167,7 +171,7 @@ class _Judge:
         self._scope = scope
         self._checkpoints = checkpoints
         self._ends_ns = ends_ns
-        self._unproven = 0  # records under replaced keys
+        self._unproven = 0  # records under replaced keys that no checkpoint proves; `_of_keys` counts them for `_notes`
         self._devices = {each.log: each.device for each in checkpoints}
         self._nodes = {node_tag(each.node_id): each.node_id for each in checkpoints}
         self._parts: dict[tuple[str, str], list[_Part]] = defaultdict(list)  # by log and node, as in the files
@@ -186,16 +190,25 @@ class _Judge:
             ordered, duplicates = _without_duplicates(parts)
             findings += [_at(each, Kind.DUPLICATED, "the record occurs twice") for each in duplicates]
             findings += [*self._of_keys(ordered, checkpoints), *_disorder(ordered), *_broken_links(ordered)]
-            findings += filter(None, (self._missing(gap, node) for gap in _gaps(ordered, counts)))
+            for gap in _gaps(ordered, counts):
+                if finding := self._missing(gap, node):
+                    findings.append(finding)
             nodes.append(self._summary(log, node, ordered, counts))
         for scan in self._scans:  # only now, because the gaps explain the faults
             findings += self._of_lines(scan)
         if not self._parts and not findings:
-            findings.append(Finding(Kind.REMOVED, "there is no chained record", self._scans[0].name, 1))
+            findings.append(Finding(Kind.REMOVED, "there is no chained record", file=self._scans[0].name, line=1))
         findings = self._in_order_of_log(findings)
         records = sum(each.records for each in nodes)
         unconfirmed = sum(each.unconfirmed for each in nodes)
-        return Verdict(not findings, records, unconfirmed, findings[:FINDINGS_MAX], nodes, list(self._notes()))
+        return Verdict(
+            valid=not findings,
+            records=records,
+            unconfirmed=unconfirmed,
+            findings=findings[:FINDINGS_MAX],
+            nodes=nodes,
+            notes=list(self._notes()),
+        )
 
     def _in_order_of_log(self, findings: Sequence[Finding]) -> list[Finding]:
         """Sort by file and line, with a conversion first in its line. Findings without a file come last."""
@@ -239,16 +252,17 @@ class _Judge:
             return
         period = _period_of_parts([part for parts in self._parts.values() for part in parts])
         absent: dict[tuple[str, str, str], int] = defaultdict(int)
-        # The absence of these logs is that of a node, which `may_lack_logs` does not excuse.
-        lacking = {(each.log, each.node_id) for each in self._checkpoints if self._belongs_to_files(each, period)}
+        # `may_lack_logs` excuses a log that was left out as a whole. It does not excuse a node that is missing from a log or
+        # device whose other nodes are in the files. These are the pairs of log and node that the files should therefore have.
+        expected = {(each.log, each.node_id) for each in self._checkpoints if self._belongs_to_files(each, period)}
         for each in self._checkpoints:
-            is_wanted = (each.log, each.node_id) in lacking or not self._scope.may_lack_logs
+            is_wanted = (each.log, each.node_id) in expected or not self._scope.may_lack_logs
             is_absent = (each.log, node_tag(each.node_id)) not in self._parts
             if is_wanted and is_absent and self._is_in_scope(each, period):
                 absent[each.device, each.node_id, each.log] += each.records
         for (device, node_id, log), records in sorted(absent.items()):
             detail = f"all {records} records of node {node_id} on device {device} are missing"
-            remedy = "choose nodes with -node" if (log, node_id) in lacking else "use -allow-missing-logs"
+            remedy = "choose nodes with -node" if (log, node_id) in expected else "use -allow-missing-logs"
             yield Finding(Kind.REMOVED, f"{detail}; add its files, or {remedy}")
 
     def _belongs_to_files(self, checkpoint: Checkpoint, period: _Period) -> bool:
@@ -277,6 +291,7 @@ class _Judge:
         for place in scan.contradicted:
             yield _finding(scan, place, Kind.CHANGED, "the record differs from its checkpoint")
         for fault in scan.faults:
+            # A file can begin with records from before the option `chain` was set. They lack that field, and so are a fault.
             is_unchained = fault.start.line == 1 and scan.unchained > 0
             if is_unchained and self._scope.may_lack_start and fault.lines == scan.unchained and self._parts:
                 continue
@@ -286,8 +301,10 @@ class _Judge:
             yield _finding(scan, fault.start, kind, detail)
 
     def _explain(self, scan: Scan, fault: Fault) -> tuple[Kind, str]:
-        link = fault.link
-        detail = fault.problem + (f" ({fault.lines} lines in a row are not authentic)" if fault.lines > 1 else "")
+        link = fault.link  # the line's field `chain`; None if it has none
+        detail = fault.problem
+        if fault.lines > 1:
+            detail += f" ({fault.lines} lines in a row are not authentic)"
         if (scan, fault.start.line) in self._faults_in_gaps:
             return Kind.CHANGED, detail
         if link is None:
@@ -295,6 +312,7 @@ class _Judge:
         if link.log not in self._devices and all(log != link.log for log, _ in self._parts):
             cause = "it is forged, or from another cluster, or from before the restore of another cluster's snapshot"
             return Kind.FOREIGN, f"{detail}, and this cluster does not know its device: {cause}"
+        # The line claims to be a certain record. If the authentic record is in the files too, the line is an extra one.
         segments = (part.segment for part in self._parts.get((link.log, link.node), ()))
         exists = any(
             each.first.run == link.run and each.first.number <= link.number <= each.last.number for each in segments
@@ -407,7 +425,9 @@ def _without_duplicates(parts: Sequence[_Part]) -> tuple[list[_Part], list[_Part
     """Return the parts that add records, in the order of writing; and those that start with a repeated record."""
     ordered: list[_Part] = []
     duplicates = []
+    # Of two parts that start with the same record, the longer one comes first, and the shorter one is the duplicate.
     for part in sorted(parts, key=lambda each: (each.position, -each.segment.last.number)):
+        # The position of the last record so far. A part can both repeat records up to there, and add later ones.
         reached = (ordered[-1].run, ordered[-1].segment.last.number) if ordered else ("", 0)
         if part.position <= reached:
             duplicates.append(part)
@@ -433,6 +453,7 @@ def _disorder(ordered: Sequence[_Part]) -> Iterator[Finding]:
 
 
 def _broken_links(ordered: Sequence[_Part]) -> Iterator[Finding]:
+    """Yield a finding where two parts have consecutive numbers, but the second does not name the MAC of the first."""
     for before, after in pairwise(ordered):
         last = before.segment.last
         first = after.segment.first

@@ -10,7 +10,8 @@ from conclave.formats.documents.json_text import cell
 from conclave.formats.durations import format_duration_ns
 
 _CONFIGURATION: Final = "sys/storage/raft/autopilot/configuration"
-_ROWS: Final = (
+# Each row is a title, and the name of its field in the response.
+_CONFIGURATION_ROWS: Final = (
     ("Cleanup Dead Servers", "cleanup_dead_servers"),
     ("Last Contact Threshold", "last_contact_threshold"),
     ("Dead Server Last Contact Threshold", "dead_server_last_contact_threshold"),
@@ -18,6 +19,7 @@ _ROWS: Final = (
     ("Min Quorum", "min_quorum"),
     ("Max Trailing Logs", "max_trailing_logs"),
 )
+_STATE_ROWS: Final = (("Healthy", "healthy"), ("Failure Tolerance", "failure_tolerance"), ("Leader", "leader"))
 _SERVER_ROWS: Final = (
     ("Name", "name"),
     ("Address", "address"),
@@ -39,7 +41,7 @@ def get_config(call: Call) -> int:
         config = call.client.fetch("GET", _CONFIGURATION).get("data") or {}
     if show_document(call, config):
         return EXIT_OK
-    return show_rows(call, [[title, cell(config.get(name, ""))] for title, name in _ROWS])
+    return show_rows(call, [[title, cell(config.get(name, ""))] for title, name in _CONFIGURATION_ROWS])
 
 
 @command(
@@ -98,6 +100,3 @@ def state_text(shown: dict[str, Any]) -> str:
         for each in servers[node].get("conditions") or ():
             lines.append(f"      {'Condition:':<19}{cell(each.get('name'))}: {cell(each.get('message'))}")
     return "\n".join(lines) + "\n"
-
-
-_STATE_ROWS: Final = (("Healthy", "healthy"), ("Failure Tolerance", "failure_tolerance"), ("Leader", "leader"))

@@ -44,20 +44,26 @@ def diff(call: Call) -> int:
     with connected(call, "Error comparing") as (remote, report):
         left = kv_folder(call, 0)
         right = kv_folder(call, 1)
-        rows = []
-        has_left = False
+        rows: list[dict[str, Any]] = []  # one for each secret that differs; this is also the output in JSON
+        has_left = False  # whether A has any secret
         has_right = False
         for each in _compared(call, remote, left, right, report):
             has_left = has_left or each.left is not None
             has_right = has_right or each.right is not None
             if each.problem:
-                report.skip(left.shown(each.path), each.problem, "")
+                report.skip(left.shown(each.path), each.problem, remedy="")
             elif each.change != "equal":
-                keys = _keys(each, with_values=with_values)
-                rows.append({"a": left.shown(each.path), "b": right.shown(each.path), "change": each.change} | keys)
+                keys = _changed_keys(each, with_values=with_values)
+                rows.append(
+                    {"a": left.shown(each.path), "b": right.shown(each.path), "change": each.change, "keys": keys}
+                )
     list_findings(call, report)
-    if not (report.skipped or (has_left and has_right)):
-        raise nothing_at((right if has_left else left).shown(""))
+    # A side without any secret is an error. But if something was skipped, that side may only have been unreadable.
+    if not report.skipped:
+        if not has_left:
+            raise nothing_at(left.shown(""))
+        if not has_right:
+            raise nothing_at(right.shown(""))
     if not show_document(call, rows):
         for row in rows:
             call.out("\n".join(map(printable, _lines(row))))
@@ -68,9 +74,12 @@ def diff(call: Call) -> int:
 
 def _compared(call: Call, remote: Remote, left: Folder, right: Folder, report: Report) -> Iterator[Difference]:
     """Compare two secrets if both arguments name one, and otherwise two trees."""
+    # Each argument is a `Folder`, and paths are relative to it. The path "" is the secret at the argument's own path, which
+    # is compared too (`with_itself`), unless a trailing slash says that only a folder is meant.
     with_itself = not any(each.endswith("/") for each in call.arguments)
     may_be_secrets = with_itself and not call.flags.boolean("recursive")
     if may_be_secrets and exists(remote, left) and exists(remote, right):
+        # This listing serves only the warning, so its failures go to a report that nobody reads.
         first_below = next(walk_both(remote, left, right, Report(), with_itself=False), "")
         if first_below:
             call.warn("There are also secrets below these paths; -recursive compares them, too.")
@@ -79,7 +88,7 @@ def _compared(call: Call, remote: Remote, left: Folder, right: Folder, report: R
     return with_progress(call, "Comparing", compare(remote, left, right, paths), len(paths))
 
 
-def _keys(difference: Difference, *, with_values: bool) -> dict[str, Any]:
+def _changed_keys(difference: Difference, *, with_values: bool) -> list[dict[str, Any]]:
     sides = {"a": difference.left or {}, "b": difference.right or {}} if with_values else {}
     rows = []
     for key, change in difference.keys():  # noqa: SIM118  (it is no mapping)
@@ -90,7 +99,7 @@ def _keys(difference: Difference, *, with_values: bool) -> dict[str, Any]:
             if key in data:
                 row[side] = parse_json(data[key])
         rows.append(row)
-    return {"keys": rows}
+    return rows
 
 
 def _lines(row: dict[str, Any]) -> Iterator[str]:

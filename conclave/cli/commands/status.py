@@ -66,7 +66,10 @@ def _leadership(call: Call) -> dict[str, Any]:
 
 
 def seal_document(seal: dict[str, Any], leadership: dict[str, Any]) -> Fields:
-    """Combine both responses into the object of `status -format=json`."""
+    """Combine the responses of `sys/seal-status` and `sys/leader` into the object of `status -format=json`.
+
+    `n` is the number of key shares, and `t` is the threshold. The fields are printed in the order in which they are added.
+    """
     shown = record(
         type=seal.get("type", ""),
         initialized=bool(seal.get("initialized")),
@@ -91,17 +94,19 @@ def seal_document(seal: dict[str, Any], leadership: dict[str, Any]) -> Fields:
         if seal.get(name):
             shown[name] = seal[name]
     shown["ha_enabled"] = bool(leadership.get("ha_enabled"))
-    is_zero_time = leadership.get("active_time", "").startswith("0001-")  # Go writes a missing time as the year 1.
-    for name in ("is_self", "active_time", "leader_address", "leader_cluster_address"):
-        if leadership.get(name) and not (name == "active_time" and is_zero_time):
-            shown[name] = leadership[name]
-    for name in ("raft_committed_index", "raft_applied_index"):
+    if leadership.get("is_self"):
+        shown["is_self"] = leadership["is_self"]
+    active_time = leadership.get("active_time", "")
+    if active_time and not active_time.startswith("0001-"):  # Go writes a missing time as the year 1.
+        shown["active_time"] = active_time
+    for name in ("leader_address", "leader_cluster_address", "raft_committed_index", "raft_applied_index"):
         if leadership.get(name):
             shown[name] = leadership[name]
     return shown
 
 
 def status_rows(shown: dict[str, Any]) -> list[list[str]]:
+    """Return the table for the result of `seal_document`."""
     is_sealed = shown["sealed"]
     rows = [["Seal Type", shown["type"]]]
     if "recovery_seal_type" in shown:

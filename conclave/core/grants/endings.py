@@ -1,9 +1,12 @@
 """A grant ends with its subject and with its object, and follows a moved mount.
 
+A *grant* gives a *subject* (an entity, a group, or a role of an auth method) access to an *object* (a secret, a folder, a
+role or a key); see `records.py`. The code that deletes or moves one of these calls the functions here.
+
 A user, a role and a key have only a name, so their grants must end, or a successor with that name would get them.
 Everything else has an id, which is never used again; its grants end only to keep the lists of grants up to date.
 
-A grant can demand an *approval*, which also restricts what its holder's policies permit at that path. So the approval stays
+A grant can demand an *approval*, which also restricts what its subject's policies permit at that path. So the approval stays
 when its person or role is deleted, and only the rights end. Otherwise a token that outlives the deletion could suddenly read
 without an approval.
 
@@ -52,6 +55,7 @@ def end_with_object(view: StateView, mount: Mount, name: str) -> None:
 
 def end_subject(view: StateView, subject: Subject) -> None:
     """End all grants of a subject. Call it before a group or an entity is deleted."""
+    # A token can outlive its entity or role, so their approvals stay. No token belongs to a deleted group.
     grants = Grants(view)
     for grant in grants.of(subject.id):
         if grants.keeps_approval(grant) and subject.kind is not SubjectKind.GROUP:
@@ -65,9 +69,12 @@ def end_subject(view: StateView, subject: Subject) -> None:
 
 
 def _keep_former_approval(view: StateView, name: str, subject: Subject) -> None:
+    """If a former grant has an approval, store that approval as a record without rights."""
     place = former.place_of(view, former.headers(view)[name])
-    grant = former.as_record(view, name, subject, place) if place else None
-    if place and grant and grant.has_approval:
+    if place is None:
+        return
+    grant = former.as_record(view, name, subject, place)
+    if grant and grant.has_approval:
         Grants(view).put(grant.without_rights(), place.mount)
 
 
@@ -80,8 +87,10 @@ def end_entity(view: StateView, entity: Entity) -> None:
 def end_account(view: StateView, mount_accessor: str, alias_name: str, *, will_return: bool) -> bool:
     """Part a deleted user or AppRole from its entity, so that a successor with its name starts like any newcomer.
 
-    An entity that is left without a login loses its own grants. A disabled one keeps the alias, because that blocks the name.
-    An entity without grants also keeps the alias if the account `will_return`. Returns whether the alias was removed.
+    That removes the account's alias from the entity, with two exceptions. A disabled entity keeps the alias, because that
+    blocks the name. An entity without grants keeps it if the account `will_return`, as after a deletion with `keep_tokens`.
+
+    If this was the entity's only alias, the entity loses its own grants. Returns whether the alias was removed.
     """
     identities = Identities.of(view)
     alias = identities.alias_named(mount_accessor, alias_name)
@@ -91,7 +100,7 @@ def end_account(view: StateView, mount_accessor: str, alias_name: str, *, will_r
     is_kept = entity.is_disabled or (will_return and not _holds_grants(view, entity))
     if not is_kept:
         identities.retire_alias(alias, _login_name(view, alias))
-    if entity.alias_ids == [alias.id]:
+    if entity.alias_ids == [alias.id]:  # `entity` was read before the alias was removed.
         end_entity(view, entity)
     return not is_kept
 
@@ -130,7 +139,7 @@ def _holds_grants(view: StateView, entity: Entity) -> bool:
 
 
 def end_role(view: StateView, mount: Mount, name: str) -> None:
-    """End the grants of a deleted role that many have shared."""
+    """End the grants whose subject is a deleted role of an auth method."""
     grants = Grants(view)
     end_subject(view, Subject(SubjectKind.ROLE, grants.role_id(mount.uuid, name), mount.uuid, name))
     grants.retire_role(mount.uuid, name)

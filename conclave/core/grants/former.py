@@ -1,8 +1,15 @@
 """The grants that release 0.6.0 stored: a policy each, assigned by a *carrier*, or in a role's `token_policies`.
 
-A carrier is a group `grants-…` whose only member is the subject. Older nodes need this form, so it stays until the upgrade is
-finished, and then becomes a record (`system/access/grants/upkeep.py`). A policy whose rules somebody has edited
-stays. `core/policy/former_grants.py` reads the documents.
+A *grant* gives a *subject* (an entity, a group or a role) access to one object. Its present form is a record (`records.py`).
+Older nodes need the *former* form, so that stays until the upgrade is finished, and then becomes a record
+(`system/access/grants/upkeep.py`). A policy whose rules somebody has edited stays a policy. This module finds, converts and
+deletes former grants; `core/policy/former_grants.py` parses their documents.
+
+A carrier is a group `grants-…` whose only member is the subject. The policy's *header* is a comment that says what it grants:
+
+    # {"level":"read","path":"secret/shop/","checksum":"…"}
+
+That release also copied a grant's rules to narrower paths. Each copy follows a comment that starts with `COPY_MARK`.
 """
 
 import re
@@ -31,16 +38,16 @@ from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, StateView
 from conclave.sdk.listing import all_paths
 from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICY
 
-_CARRIER_KEY: Final = "grants_of"
+_CARRIER_KEY: Final = "grants_of"  # in a carrier's metadata
 _NONE_LEFT: Final = "grant_no_former"
-_HEADER_BYTES: Final = 600
+_HEADER_BYTES: Final = 600  # what one header counts for in the budget of caches
 _HEADER_START: Final = '# {"level":'
 _CHECKSUM: Final = re.compile(r',"checksum":"([0-9a-f]{8})"')
 _REMAINING_TITLE: Final = "# The grant in this policy has ended. These rules were added to it by hand.\n"
 
 
 def headers(view: StateView) -> Mapping[str, Header]:
-    """Return the comments of a namespace's former grants by their names, also those of expired ones."""
+    """Return the headers of a namespace's former grants by their names, also those of expired ones."""
     return _HEADERS.get(view, None) if may_exist(view) else {}
 
 
@@ -74,14 +81,17 @@ def _all_headers(view: StateView, _: None) -> dict[str, Header]:
     return dict(filter(None, read_headers(view)))
 
 
+# The cached headers of each namespace. They are read again after a change of its policies.
 _HEADERS: Final = Derived(_all_headers, (AREA_POLICIES,), lambda found: _HEADER_BYTES * len(found))
 
 
 def is_edited(text: str) -> bool:
     """Tell whether somebody has changed more than comments and empty lines in a document.
 
-    The grant's comment has a checksum of itself and of the rules, which this computes again.
+    The header has a checksum of itself and of the rules, which this computes again.
     """
+    # Rebuild the text that the checksum covers: the rules and copy marks, with one empty line before each rule or, if the
+    # rule has a mark, before that mark.
     header = ""
     body = ""
     follows_mark = False
@@ -94,8 +104,11 @@ def is_edited(text: str) -> bool:
             body += ("\n\n" if starts_paragraph else "\n") + line
             follows_mark = is_mark
     found = _CHECKSUM.search(header)
-    summed = json.encode([Raw(_CHECKSUM.sub("", header)), body.lstrip()]) if found else b""
-    return found is None or found[1] != sha256(summed).hexdigest()[:8]
+    if found is None:
+        return True
+    header_without_checksum = Raw(_CHECKSUM.sub("", header))
+    summed = json.encode([header_without_checksum, body.lstrip()])
+    return found[1] != sha256(summed).hexdigest()[:8]
 
 
 def is_carrier(group: GroupHead) -> bool:
@@ -130,7 +143,7 @@ def subject_of(carrier: Group) -> Subject | None:
 
 
 def role_of(view: StateView, header: Header) -> Subject | None:
-    """Return the role that a comment names; None if it names none, or its auth method is gone."""
+    """Return the role that a header names; None if it names none, or its auth method is gone."""
     location = view.router.locate(header.role)
     mount = location.mount
     if mount is None or not mount.is_auth or mount.type not in ROLE_DIRECTORIES:
@@ -259,6 +272,7 @@ def _remaining_document(view: StateView, stored: StoredPolicy) -> str:
     rules = sorted(stored.parsed.all_rules, key=lambda each: each.line)
     kept = [each for each in rules if is_denial(permissions_of(each)) or not each.path.startswith(mount_start)]
     text = _source_of(kept, stored.text)
+    # Keep the author's own lines, if they parse to exactly the kept rules. `without_lines` drops the line numbers.
     with suppress(InvalidPolicy):
         if without_lines(rules_of(text)) == without_lines(kept):
             return f"{_REMAINING_TITLE}{text.strip()}\n" if kept else ""

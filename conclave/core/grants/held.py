@@ -1,5 +1,9 @@
 """The grants of a token: those of its entity, of its groups and of its login's role, and any that its policies name.
 
+A *grant* gives a *subject* (an entity, a group or a role) access to one object (`records.py`). It can demand an *approval*,
+which *binds* the subject: a request for that object must be approved, even if a policy permits it. A token's `Holding` has
+what the token itself records about its grants.
+
 A token whose policies were chosen at its creation gets only the grants that were named then. The others are *withheld*: they
 add nothing, but their approvals still bind. Otherwise a child token would be a way around an approval.
 
@@ -29,10 +33,10 @@ def load_held(
 
     Args:
         own: the names of the token's own policies.
-        names: those, and the policies of its entity.
+        names: the names in `own`, and those of its entity's policies.
     """
     found = PolicyStore.of(view, with_expired=True).load_all(names)
-    inherited: set[str] = set()
+    inherited: set[str] = set()  # the grants that only an orphan's creators hold
     grants = Grants(view)
     if not grants.is_empty:
         held = {*names, *names_held(grants, subject_ids(entity, holding))}
@@ -45,7 +49,7 @@ def load_held(
 
 
 def _former_approvals(view: StateView, holding: Holding, names: Sequence[str]) -> list[Policy]:
-    """Return only the approvals of those grants of an orphan's creators that are still policies."""
+    """Return the approvals, and nothing else, of an orphan's creators' grants in the form of release 0.6.0 (`former.py`)."""
     of_creators = {name for each in holding.bound_by for name in Identities.of(view).rights(each).policies}
     former = sorted(filter(GRANT_POLICY.fullmatch, of_creators.difference(names)))
     policies = PolicyStore.of(view, with_expired=True).load_all(former) if former else ()
@@ -53,7 +57,10 @@ def _former_approvals(view: StateView, holding: Holding, names: Sequence[str]) -
 
 
 def is_withheld(name: str, own: Collection[str], holding: Holding, inherited: Collection[str]) -> bool:
-    """Tell whether only the approval of a grant applies to a token. `inherited` are the grants of its `creator_ids` alone."""
+    """Tell whether only the approval of a grant applies to a token.
+
+    `inherited` are the grants that the token's `creator_ids` hold, but the token itself does not.
+    """
     if name in own:
         return False
     if holding.chosen is not None:
@@ -71,7 +78,7 @@ def subject_ids(entity: TemplateEntity | None, holding: Holding) -> list[str]:
 
 def creator_ids(view: StateView, holding: Holding) -> list[str]:
     """Return the ids of the subjects whose approvals bind a token, although it does not have their entity."""
-    ids = list(holding.bound_by)  # A deleted entity has left its approvals.
+    ids = list(holding.bound_by)  # The approvals of a deleted creator stay under its id (`endings.py`).
     for creator in holding.bound_by:
         ids += subject_ids(template_entity_of(view, creator), Holding())
     return list(dict.fromkeys(ids))

@@ -1,4 +1,11 @@
-"""From a level to the rules of a grant, by the engine's declaration (`sdk/engine/levels.py`). Pure."""
+"""Works out the rules of a grant from its level. Pure.
+
+A *grant* gives somebody one *level* of access, such as `read` or `write`, to one object or folder. Each engine declares the
+rules of its levels in a `Grantable` (`sdk/engine/levels.py`), with a placeholder for the object's name. If the level `read`
+is `{"data/{path}": "read"}`, a grant on the folder `shop/` gets the capabilities `{"data/shop/*": ["read", "subscribe"]}`.
+
+A grant can also demand an *approval*: the *controlled* operations then run only after somebody else has approved them.
+"""
 
 import re
 from collections import defaultdict
@@ -21,9 +28,10 @@ def terms_of(kind: Grantable, name: str, level: str, *, has_approval: bool) -> T
     what shows no secret: listings, events and descriptions.
     """
     capabilities = _capabilities(kind, name, level)
+    # For secrets, the first declared rule is the one for their data. Roles and keys have no folders, and no such rule.
     data_rule = next(iter(capabilities)) if kind.has_folders else ""
     if not has_approval:
-        return Terms(capabilities, {}, data_rule)
+        return Terms(capabilities, controlled={}, data_rule=data_rule)
     descriptions = [_rule_path(kind, each, name) for each in kind.descriptions]
     highest_level = list(kind.levels)[-1]
     controlled = {}

@@ -1,5 +1,9 @@
 """The record of a grant, and the rules that it means. Pure.
 
+A *grant* gives a *subject* one *level* of access, such as `read`, to one object or folder of a mount, without a written
+policy. It can demand an *approval*: some operations then run only after a member of a group, the *approvers*, has agreed.
+The ACL gets a grant as a `Policy` (`Grant.policy`), in which the approval is a control group.
+
 A record names its subject, its approvers and its mount by their ids. So it follows a renamed group and a moved mount, and a
 new one with the old name gets nothing.
 """
@@ -21,7 +25,7 @@ class SubjectKind(StrEnum):
 
     ENTITY = "entity"
     GROUP = "group"
-    ROLE = "role"  # of an auth method, if many share it
+    ROLE = "role"  # of an auth method, if many clients log in with one role; see `ROLE_DIRECTORIES` in `store.py`
 
 
 class Subject(Struct, array_like=True, frozen=True):
@@ -36,9 +40,9 @@ class Subject(Struct, array_like=True, frozen=True):
 class Terms(Struct, array_like=True, frozen=True):
     """What a level means at one object. The paths of rules start within the mount. New fields go last, with defaults."""
 
-    capabilities: dict[str, list[str]]
+    capabilities: dict[str, list[str]]  # by the path of each rule
     controlled: dict[str, list[str]] = {}  # the operations that need the approval, also those of higher levels
-    data_rule: str = ""  # see `Granted`
+    data_rule: str = ""  # the path of the rule for the data of secrets; empty for a role or a key
 
 
 class Grant(Struct, array_like=True, frozen=True, dict=True):
@@ -74,35 +78,49 @@ class Grant(Struct, array_like=True, frozen=True, dict=True):
         return self.name + APPROVERS
 
     def policy(self, start: str, approvers: str, expires_ns: int) -> Policy:
-        """Return its rules. The result is kept, because the ACL keeps the merged rules of each instance.
+        """Return its rules as a policy.
+
+        The same arguments give the same instance again, because the ACL caches merged rules by the identity of policies.
 
         Args:
             start: the path of its mount, from the grant's namespace.
-            approvers: the name of that group, for messages.
-            expires_ns: its expiry after the steps of the clock.
+            approvers: the name of the approvers' group, for messages.
+            expires_ns: its expiry, corrected for jumps of the wall clock (`Grants.end_ns`).
         """
         arguments = (start, approvers, expires_ns)
+        # The cache is in `__dict__`, because the fields are frozen and stored.
         kept: tuple[object, Policy] | None = self.__dict__.get("kept")
-        if kept is None or kept[0] != arguments:
-            paths = self.terms.capabilities | self.terms.controlled
-            rules = tuple(self._rule(path, start, approvers) for path in paths)
-            data_rule = self.terms.data_rule and start + self.terms.data_rule
-            granted = Granted(self.name, f"{self.level} {start}{self.path}", rules, data_rule)
-            kept = self.__dict__["kept"] = arguments, Policy(self.name, (), expires_ns, granted)
-        return kept[1]
+        if kept is not None:
+            kept_arguments, kept_policy = kept
+            if kept_arguments == arguments:
+                return kept_policy
+        paths = self.terms.capabilities | self.terms.controlled
+        rules = tuple(self._rule(path, start, approvers) for path in paths)
+        data_rule = start + self.terms.data_rule if self.terms.data_rule else ""
+        granted = Granted(self.name, f"{self.level} {start}{self.path}", rules, data_rule)
+        policy = Policy(self.name, rules=(), expires_ns=expires_ns, grant=granted)
+        self.__dict__["kept"] = arguments, policy
+        return policy
 
     def _rule(self, path: str, start: str, approvers: str) -> Rule:
         capabilities = frozenset(self.terms.capabilities.get(path, ()))
         event_types = _ALL_EVENTS if SUBSCRIBE in capabilities else frozenset()
         group = None
         if controlled := self.terms.controlled.get(path):
-            factor = Factor(approvers, tuple(controlled), (), 1, (self.approvers_id,))
+            factor = Factor(
+                name=approvers,
+                capabilities=tuple(controlled),
+                group_names=(),
+                approvals=1,
+                group_ids=(self.approvers_id,),
+            )
             group = ControlGroup((factor,), TTL_SECONDS_DEFAULT)
         return Rule(start + path, capabilities, event_types=event_types, control_group=group)
 
     def approvers_policy(self, expires_ns: int) -> Policy:
         """Return the right to approve."""
-        return Policy(self.approvers_name, (), expires_ns, Granted(self.approvers_name, "approve requests", APPROVING))
+        granted = Granted(self.approvers_name, "approve requests", APPROVING)
+        return Policy(self.approvers_name, rules=(), expires_ns=expires_ns, grant=granted)
 
 
 def document_of(granted: Granted) -> str:

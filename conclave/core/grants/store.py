@@ -1,4 +1,7 @@
-"""The grants of a namespace. Their mounts may be in the namespaces below it.
+"""Stores the grants of a namespace, and finds them by name, subject or path. Their mounts may be in the namespaces below it.
+
+A *grant* gives a *subject* (an entity, a group or a role) access to one object of a mount, and can demand an *approval* for
+that access (`records.py`). The storage has these paths:
 
     grant/<name>                                      the record
     grant_of/<id of a subject>/<name>                 for the tokens of that subject; also `<name>-approvers`
@@ -9,7 +12,10 @@
     grant_text/<name>                                 its document in release 0.6.0, for the report on the upgrade
     grant_no_former                                   present if no policy is such a document (`former.py`)
 
-All records are in the area of the identities. A grant is *void* once it has expired, or its mount is gone. It then permits
+In `grant_at`, each segment of the path starts with `_`, so that none can be taken for `here`. A grant on `shop/db` is at
+`grant_at/<mount uuid>/_shop/_db/here/<name>`.
+
+All records are in the directory `AREA_IDENTITY`. A grant is *void* once it has expired, or its mount is gone. It then permits
 nothing, and a background job deletes it. So disabling or moving a mount takes one small step, however many grants it has.
 Only an approval outlasts a disabled mount, or a deleted role or key, in case that is recovered from an older snapshot.
 """
@@ -35,7 +41,8 @@ from conclave.sdk.names import GRANT_POLICY
 ROLE_DIRECTORIES: Final = dict.fromkeys(("aws", "azure", "gcp", "jwt", "kubernetes", "oidc"), "role/") | {
     "cert": "certs/"
 }
-"""The types of auth methods whose roles many share, with the start of a role's path."""
+"""The types of auth methods in which many clients log in with one role, each with the start of a role's path. Such a role
+can be the subject of a grant."""
 DELETED_GROUP: Final = "a deleted group"
 _ROLE_ID_CHARACTERS: Final = 20
 
@@ -103,7 +110,11 @@ class Grants:
         return filter(None, map(self.get, names))
 
     def role_id(self, mount_uuid: str, role_name: str) -> str:
-        """Return the id of a role that many share. The tokens of a deleted role have another one than its successor."""
+        """Return the id of a role as the subject of grants.
+
+        The id changes when the role is deleted (`retire_role`). So its tokens do not get the grants of a later role with the
+        same name.
+        """
         role = f"{mount_uuid}/{role_name.lower()}"
         salt = self._storage.recall(f"grant_role/{role}", bytes) or b""
         return hash_base62(f"{role}/{salt.hex()}", "conclave-role", _ROLE_ID_CHARACTERS)
@@ -125,7 +136,8 @@ class Grants:
         return self._places[grant.mount_uuid]
 
     def _find_mount(self, mount_uuid: str) -> Place | None:
-        """The router would be shorter, but a cached ACL cannot tell whether what the router said is still true."""
+        # This reads the mount's record instead of asking the router. A cached ACL is checked against the records that it came
+        # from, and could not tell whether the router's answer is still true.
         path = self._storage.recall(f"grant_mount/{mount_uuid}", bytes)
         home = view_of_mount(self._view, mount_uuid)
         here = self._view.namespace
@@ -135,7 +147,7 @@ class Grants:
         return Place(home, mount, home.namespace.path.removeprefix(here.path) + mount.path)
 
     def end_ns(self, grant: Grant) -> int:
-        """Return when a grant expires, after the steps of the clock; 0 for never."""
+        """Return when a grant expires, corrected for jumps of the wall clock (`cluster/clock_steps.py`); 0 for never."""
         return after_steps(self._view, grant.expires_ns, grant.granted_ns)
 
     def is_void(self, grant: Grant) -> bool:
@@ -143,7 +155,10 @@ class Grants:
         return 0 < self.end_ns(grant) <= self._view.now_ns or self.place_of(grant) is None
 
     def keeps_approval(self, grant: Grant) -> bool:
-        """Tell whether a grant's approval stays after the end of its holder or mount, unless that has left the namespace."""
+        """Tell whether a grant has an approval that stays when its subject, object or mount is deleted.
+
+        An approval does not stay if its mount has moved out of the namespace: `leave_mount` has then deleted `grant_mount`.
+        """
         return grant.has_approval and self._storage.exists(f"grant_mount/{grant.mount_uuid}")
 
     def copies_of(self, mount_uuid: str) -> Iterator[str]:
@@ -194,7 +209,8 @@ class Grants:
     def set_aside(self, grant: Grant, mount: Mount) -> None:
         """End a grant on a deleted role or key, but keep its approval for a recovery from an older snapshot.
 
-        The approval moves to a copy of the mount that never exists. So it is void, and binds no successor with that name.
+        The approval moves to a made-up mount, which is noted as a copy of the real one, so that `copies_of` leads to it. No
+        such mount exists, so the grant is void, and a new role or key with the same name needs no approval.
         """
         absent = structs.replace(mount, uuid=f"{mount.uuid}-deleted")
         self.delete(grant)
@@ -236,6 +252,7 @@ class Grants:
         self._storage.put(f"grant_role/{mount_uuid}/{role_name.lower()}", self._view.random(8))
 
     def _changed(self) -> None:
+        # A new value changes the version of `AREA_IDENTITY`, so cached results from it are outdated (`state/derived.py`).
         self._storage.put(GENERATION, self._view.random(8))
 
 

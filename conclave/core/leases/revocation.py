@@ -1,8 +1,18 @@
 """Revocation of tokens and leases with everything that depends on them, and the corresponding background steps.
 
 Revoking a token writes a few records, however many children it has: all of them become invalid at once (see
-`core/tokens/store.py`). `clear_step` and `empty_step` delete the remaining records in limited steps, with an entry
-each; the state itself shows the remaining time. Revoking all leases below a prefix writes one record.
+`core/tokens/store.py`). Revoking all leases below a prefix writes one record. The leader deletes the remaining records
+later, in background steps of limited size, with one log entry each. The state itself shows the work that is left:
+
+    work                                    is marked by                           is done by
+    a revoked token's leases and children   `ending/<name>` in `AREA_TOKENS`       `clear_step`
+    the leases of a prefix or of logins     the record that `revoked_in` reads     `clear_step`
+    storage, aliases and memberships        a `PendingDeletion`                    `empty_step`
+    revocations in a sealed namespace       `postpone`, in `AREA_OVERDUE`          `overdue_step`
+
+So to *clear* is to delete what a revocation has left behind. An *area* is a directory of the core's own records. Outside the
+root namespace, the steps run only where `view.note_cleanup` was called. A lease is *pending* while its secret is being
+created (`secret_leases.py`).
 """
 
 from functools import partial
@@ -136,9 +146,10 @@ def release_token(view: StateView, record: TokenRecord) -> None:
 
 
 def _note_held(view: StateView, record: TokenRecord) -> None:
-    """Revoke the leases of secrets that belong to a token."""
+    """Mark a revoked token for `clear_step`, if it holds leases of secrets. That step revokes them."""
     if secret_leases.holds_leases(view, record.name):
         view.area(AREA_TOKENS).put(f"ending/{record.name}", b"")
+    # `Tokens.remove` may also have set the mark, for the token's children.
     if view.namespace.id and view.area(AREA_TOKENS).exists(f"ending/{record.name}"):
         view.note_cleanup()
 
@@ -146,13 +157,16 @@ def _note_held(view: StateView, record: TokenRecord) -> None:
 def use_token(view: StateView, record: TokenRecord) -> TokenRecord:
     """Count one use of a token of any namespace, and return its new record."""
     owner = view.above(record.namespace_id)
-    if record.num_uses == 1:
+    if record.num_uses == 1:  # The last use marks the token for `clear_step`.
         owner.note_cleanup()
     return Tokens(owner).use(record)
 
 
 def note_cubbyhole(view: StateView, record: TokenRecord) -> None:
-    """List the cubbyhole of a token from above among that token's children, so that it is deleted with the token."""
+    """Note that a token of an ancestor namespace has a cubbyhole in this one.
+
+    The cubbyhole is listed among the token's children, so that `_revoke_child` deletes it with the token.
+    """
     name = qualified(_CUBBYHOLE + cubbyhole_of(record.accessor), view.namespace.id)
     view.above(record.namespace_id).area(AREA_TOKENS).put(f"child/{record.name}/{name}", b"")
 
@@ -192,7 +206,7 @@ def revoke_prefix(view: StateView, prefix: str) -> None:
         revoke_lease(view, lease)
     prefix = prefix.rstrip("/") + "/"
     if view.area(AREA_LEASES).directory.exists(prefix):
-        _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")]))
+        _add_revoked_prefix(view, _revoked_now(view, prefix))
         _clear_prefix(view, REVOKED_AT_ONCE_MAX)
 
 
@@ -213,7 +227,8 @@ def _revoke_all_logins(view: StateView, mount: Mount) -> None:
 def forget_pending(view: StateView, prefix: str) -> int:
     """Drop the rollbacks of pending leases below a prefix, and the cleanups of disabled mounts there.
 
-    Return the number of those rollbacks, except the ones that have succeeded and only wait for their second run.
+    A rollback removes the secret of a failed request. It runs twice, because the external system may create the secret late.
+    Return the number of dropped rollbacks, except the ones that have succeeded and only wait for their second run.
     """
     disabled = disabled_mounts(view)
     for mount in disabled:
@@ -241,7 +256,7 @@ def revoke_moved(view: StateView, mount: Mount) -> None:
     if not mount.is_auth and view.area(AREA_LEASES).directory.exists(prefix):
         places = {*_uncleared_origins(view, mount), (view.namespace.id, prefix)}
         view.root.area(AREA_MOVED).put(mount.uuid, _Origins(sorted(places)))
-    _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")], view.now_ns + MOVE_PAUSE_NS))
+    _add_revoked_prefix(view, _revoked_now(view, prefix, clearing_ns=view.now_ns + MOVE_PAUSE_NS))
     _revoke_all_logins(view, mount)
 
 
@@ -257,7 +272,7 @@ def _uncleared_origins(view: StateView, mount: Mount) -> list[tuple[str, str]]:
 
 def revoke_all(view: StateView) -> None:
     """Revoke all leases of a namespace; raises like `revoke_prefix`."""
-    _add_revoked_prefix(view, RevokedPrefix("", view.now_ns, [("", b"")]))
+    _add_revoked_prefix(view, _revoked_now(view, prefix=""))
 
 
 def is_clearing(view: StateView, prefix: str) -> bool:
@@ -271,6 +286,11 @@ def next_clearing_ns(view: StateView) -> int | None:
     if revoked.logins:
         return 0  # at once
     return min((each.clearing_ns for each in revoked.prefixes), default=None)
+
+
+def _revoked_now(view: StateView, prefix: str, clearing_ns: int = 0) -> RevokedPrefix:
+    # The walk has the directories whose leases are still to be deleted, each with a cursor; b"" is the start.
+    return RevokedPrefix(prefix, time_ns=view.now_ns, walk=[(prefix, b"")], clearing_ns=clearing_ns)
 
 
 def _add_revoked_prefix(view: StateView, added: RevokedPrefix) -> None:
@@ -321,7 +341,7 @@ def delete_members_later(view: StateView, group_id: str) -> None:
 
 
 def is_clearing_token(view: StateView, name: str) -> bool:
-    """Return whether a revoked token still has data; until it has none, its text cannot be chosen again."""
+    """Return whether a revoked token still has data. Until it has none, no client can create a token with the same `id`."""
     storage = view.area(AREA_TOKENS)
     record = storage.get(name, TokenRecord)
     if record is None:
@@ -382,7 +402,8 @@ def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
     tokens = Tokens(view)
     storage = view.area(AREA_TOKENS)
     record = storage.get(name, TokenRecord)
-    if record is not None and not record.is_released:  # used up or expired
+    # A revoked token has no record, unless it was released. So any other record is of a token that is used up or has expired.
+    if record is not None and not record.is_released:
         revoke_token(view, record)
     children, has_more = tokens.children(name, limit)
     for child in children:
@@ -390,7 +411,7 @@ def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
     if not has_more:
         storage.delete(name)
         tokens.mark_cleared(name)
-    return len(children) + 1
+    return len(children) + 1  # The token itself counts, because 0 would mean that there was no work.
 
 
 def _revoke_child(view: StateView, name: str, parent: str, *, is_spared: bool) -> None:
@@ -399,7 +420,9 @@ def _revoke_child(view: StateView, name: str, parent: str, *, is_spared: bool) -
     if owner is None:
         return
     if name.startswith(_CUBBYHOLE):
-        _delete_cubbyhole_later(owner, name.removeprefix(_CUBBYHOLE).partition(".")[0])
+        # This child is no token: `note_cubbyhole` has written it, as `cubbyhole-<directory>.<namespace id>`.
+        directory, _, _ = name.removeprefix(_CUBBYHOLE).partition(".")
+        _delete_cubbyhole_later(owner, directory)
     elif owner.is_sealed:  # its record cannot be changed, so it cannot become an orphan
         postpone(owner, name)
     elif is_spared:

@@ -1,7 +1,10 @@
 """What the rules of one path permit. Pure.
 
 Rules for the same path in several policies are merged: capabilities are combined, `deny` overrides all others, parameter
-lists and control groups are merged.
+lists and control groups are merged. A control group is a rule's demand for approvals (`control_groups.py`).
+
+Besides `merged`, there are two other ways to combine `Permissions`: `common` permits only what both permit, and
+`restricted_by` adds the approvals and the wrapping of one to the capabilities of the other.
 """
 
 from functools import lru_cache
@@ -27,7 +30,13 @@ def granting(sources: frozenset[Source], capability: str) -> set[str]:
 
 
 class Permissions(Struct, frozen=True):
-    """The combined permissions of all rules for one path."""
+    """The combined permissions of all rules for one path.
+
+    Attributes:
+        allowed, denied: the values of `allowed_parameters` and `denied_parameters`, by name. An empty list means any value.
+        required: the names in `required_parameters`, in lower case.
+        min_wrapping_ttl_seconds, max_wrapping_ttl_seconds: 0 sets no limit.
+    """
 
     capabilities: frozenset[str]
     allowed: dict[str, list[Scalar]]
@@ -128,8 +137,12 @@ def merged(one: Permissions, other: Permissions) -> Permissions:
 
 
 def common(one: Permissions, other: Permissions | None) -> Permissions:
-    """Return permissions for no request that one of the two forbids, with the sources of `other`; None grants nothing."""
+    """Return permissions that let a request pass only if both arguments do; None permits nothing.
+
+    The result has the sources of `other`.
+    """
     other = other or NOTHING
+    # The capabilities that both have, and `deny` if either has it.
     capabilities = one.capabilities & other.capabilities | (one.capabilities | other.capabilities) & {"deny"}
     if one.allowed and other.allowed and one.allowed != other.allowed:  # Their globs cannot be intersected.
         capabilities -= {"create", "read", "update", "patch"}
@@ -156,6 +169,7 @@ def _plain(sources: frozenset[Source]) -> Permissions:
 
 
 def _least(one: int, other: int) -> int:
+    # 0 means that no limit is set, so it never wins.
     return min(one, other) if one and other else one or other
 
 
@@ -166,5 +180,6 @@ def _merge_parameters(one: dict[str, list[Scalar]], other: dict[str, list[Scalar
         if before is None:
             merged[name] = values
         else:
+            # An empty list means any value, so it already includes the other list.
             merged[name] = [*before, *values] if before and values else []
     return merged

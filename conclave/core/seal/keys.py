@@ -1,11 +1,15 @@
 """The keys of an unsealed node in memory: the barrier, and the root keys for its keyring.
 
-The keyring is a record in the state, encrypted (*wrapped*) by the root key. When the root key changes, a node gets the new
-key and the new keyring at different moments. So it holds several root keys: `offer` adds one, and `refresh` tries them all.
+The *barrier* encrypts records with the data keys of the *keyring*. A *key term* is the number of one such key. The keyring is
+a record in the state, encrypted (*wrapped*) by the root key. When the root key changes, a node gets the new key and the new
+keyring at different moments. So it holds several root keys: `offer` adds one, and `refresh` tries them all.
 
 A full rotation (`operator rotate -all`) starts a *full epoch*, after which the earlier root keys are no longer trusted. Once
 that keyring is committed, those keys have *ended*: `open_keyring` still tries them, for the keyring of an earlier state, but
 `refresh` adopts no keyring that they wrap. See docs/internals/adr/0047-key-epochs.md.
+
+The *outcome* of a forwarded request is its response. It goes into the log, encrypted, so that the standby can get it from the
+next leader.
 """
 
 import hashlib
@@ -69,12 +73,14 @@ class Keys:
         self.on_changed: Callable[[], None] = lambda: None  # the barrier has another keyring
         self._known = [root_key]  # in the order of their arrival
         self._ended: list[bytes] = []  # by a full epoch; they only open the keyrings of earlier states
+        # The first key term of the last full epoch that this node has handled.
         self._full_term = barrier.keyring.full_term
 
     def offer(self, root_key: bytes) -> None:
         """Store another root key, for a future keyring."""
         if root_key not in (*self._known, *self._ended):
             self._known.append(root_key)
+            # With too many keys, drop the oldest one other than the current key, which is first in `root_keys`.
             if len(others := self.root_keys[1:]) > ROOT_KEYS_MAX:
                 self._known.remove(others[0])
 
@@ -98,7 +104,10 @@ class Keys:
         raise WrongKey("no root key of this node opens the keyring")
 
     def stored_in(self, transaction: Transaction) -> tuple[bytes, Keyring]:
-        """Open a transaction's keyring. This node's own can be ahead by a proposal, or lag until a commit."""
+        """Return the root key and the keyring that a transaction's state has.
+
+        The keyring in `barrier` can differ: it can be one that is only proposed, or it can lag until a commit.
+        """
         return self.open_keyring(transaction.get(KEYRING_KEY) or b"")
 
     def use(self, root_key: bytes, keyring: Keyring) -> None:
@@ -130,6 +139,7 @@ class Keys:
         if root_key in self._ended:
             log.error("the keyring in the state is wrapped by a root key that was replaced")
             return False
+        # If this keyring starts a full epoch and is committed, all root keys that arrived before its own have ended.
         if keyring.full_term > self._full_term and wrapped == store.overlay.get(KEYRING_KEY, uncommitted=False):
             at = self._known.index(root_key)
             self._ended = [*self._ended, *self._known[:at]][-ROOT_KEYS_MAX:]
@@ -149,6 +159,8 @@ class Keys:
         barrier = self.barrier
         keyring = self.barrier.keyring
         if barrier.has_ended(sealed):
+            # The outcome's key term was ended by the first full epoch after it. For a short time from that epoch's start, a
+            # barrier that still accepts ended key terms may decrypt the outcome.
             ends_ns = (it.install_time_ns for it in keyring.epochs if it.is_full and it.term > key_term_of(sealed))
             if now_ns < min(ends_ns, default=0) + ENDED_OUTCOME_SECONDS_MAX * NANOSECONDS:
                 barrier = Barrier(keyring.for_backups())

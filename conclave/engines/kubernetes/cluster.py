@@ -1,8 +1,12 @@
 """The API server of a Kubernetes cluster, as far as the engine needs it.
 
-The objects of a lease share a name, and an annotation with a mark of that lease. The first object owns the others, so that
-Kubernetes removes them with it. Each is deleted with its uid as a precondition: that needs no right to read it, and a foreign
-object of the same name stays. If a uid was not recorded, the mark tells whether the object is the lease's.
+For a lease, the engine creates up to three *objects* there, in this order: a role, a binding, and a service account. They
+share a name, and an annotation with the lease's *mark*, a random string. The first object owns the others, so that Kubernetes
+removes them with it.
+
+Kubernetes gives each object a unique id, its *uid*. Each object is deleted with its uid as a precondition: that needs no
+right to read it, and a foreign object of the same name stays. If a uid was not recorded, the mark tells whether the object is
+the lease's.
 
 The *uids* of a lease are a dict by kind of object. Each kind is in one of three states:
 
@@ -39,6 +43,7 @@ _NAME_PART: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 _DRY_RUN: Final = {"dryRun": ["All"], "propagationPolicy": "Foreground"}
 """Options of a DELETE that changes nothing, and returns the whole object, because its deletion would be pending."""
 _UNKNOWN_PATH: Final = b"could not find the requested resource"
+# For each kind of object: the root of its API, and the name of its collection.
 _DIRECTORIES: Final = {
     "ServiceAccount": ("/api/v1", "serviceaccounts"),
     "Role": (f"/apis/{RBAC}/v1", "roles"),

@@ -47,6 +47,7 @@ _TYPES: Final[dict[type, str]] = {
     type(None): "<nil>",
     Missing: "<nil>",
 }
+# As in Go, a float is printed without an exponent from 1e-04 up to, but not including, 1e+06.
 _EXPONENT_MIN: Final = -4
 _EXPONENT_MAX: Final = 6
 
@@ -103,9 +104,9 @@ def printed(value: object) -> str:
 
 
 def joined(separator: str, strings: Iterable[str]) -> str:
-    """Join strings within the budget, which is checked as they are produced."""
+    """Join strings, but end the rendering as soon as they exceed its limits on work or length (`budget.py`)."""
     parts = []
-    length = -len(separator)
+    length = -len(separator)  # The first string has no separator before it.
     for text in strings:
         length += len(separator) + len(text)
         spend(1)
@@ -141,7 +142,8 @@ def float_text(value: float) -> str:
 
 
 def _kind(value: object) -> str:
-    for kind in (bool, int, float, str):
+    """Return the name of a value's comparable type; empty if it has none."""
+    for kind in (bool, int, float, str):  # `bool` is first, because it is a subclass of `int`.
         if isinstance(value, kind):
             return kind.__name__
     return ""

@@ -1,5 +1,7 @@
 """Groups and custom schemas of a user from the Directory API of Google Workspace, for the provider `gsuite`.
 
+A *custom schema* is a set of extra fields that an organization has defined for its users.
+
 Source: Google's reference "Admin SDK: Directory API", `groups.list` and `users.get`.
 """
 
@@ -52,6 +54,7 @@ class Workspace:
 
     async def groups(self, ctx: MountContext, user: str) -> list[str]:
         """Return the addresses of a user's groups, and of the groups above them up to the configured depth."""
+        # Each round asks for the groups of `members`: first of the user, then of the groups that the round before has added.
         found: set[str] = set()
         members = [user]
         for _ in range(self._config.groups_recurse_max_depth + 1):
@@ -96,4 +99,6 @@ class Workspace:
         if reply.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):  # The key file may have been replaced.
             self._tokens.forget()
         error = rejected(reply, "Google's directory rejects the request")
-        raise error if reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND) else Unavailable(*error.messages)
+        if reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND):
+            raise error  # an `InvalidRequest`
+        raise Unavailable(*error.messages)  # Any other status, even a 403, is not the fault of the user who logs in.

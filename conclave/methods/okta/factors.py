@@ -1,7 +1,10 @@
 """The second factor of a login: a one-time code, or a push to Okta Verify, for which the login waits.
 
-A push may show three numbers, of which the user must tap one. The client gets it from `verify/NONCE` while its login waits.
-Logins and that path both run on the leader, so the numbers are only in its memory.
+A push may show three numbers, of which the user must tap the right one. Okta tells that number to this server, while the
+client still waits for the response to its login. So the client sends a random *nonce* with the login, and reads the number
+from `verify/NONCE` in a second request. Logins and that path both run on the leader, so the numbers are only in its memory.
+
+A `Transaction` here is Okta's state of one login (`api.py`), not a transaction of the storage.
 """
 
 import asyncio
@@ -17,7 +20,7 @@ from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.errors import TooManyRequests
 
 PUSH_SHARE: Final = 0.95
-"""Of the request's remaining time. The rest is for reading the groups."""
+"""The share of the request's remaining time for which a login waits for a push. The rest is for reading the groups."""
 POLL_SECONDS: Final = 1.0
 POLL_SECONDS_MAX: Final = 15.0
 """After this, a poll without a response is replaced by the next."""
@@ -56,6 +59,7 @@ class Pushes(Struct):
         """Do nothing: each login removes its own entry."""
 
 
+# `ctx.resource` keeps one `Pushes` for each mount. It demands settings and an `aclose`, although `Pushes` needs neither.
 class _NoSettings(Struct, frozen=True):
     pass
 
@@ -91,7 +95,8 @@ async def verify(ctx: MountContext, api: OktaApi, transaction: Transaction, sent
         raise InvalidRequest("multi-factor authentication denied")
     if result.status == "MFA_CHALLENGE" or result.factor_result not in {"", "SUCCESS"}:
         raise InvalidRequest(_NOT_COMPLETED)
-    return structs.replace(result, parts=transaction.parts)  # The user is the one whose password was checked.
+    # `parts` names the user. It is taken from the first response, so that the user is the one whose password was checked.
+    return structs.replace(result, parts=transaction.parts)
 
 
 def _chosen(factors: list[Factor], provider: str, *, has_code: bool) -> Factor:
@@ -136,7 +141,11 @@ async def _push(pushes: Pushes, api: OktaApi, transaction: Transaction, factor: 
 
 
 async def _poll(api: OktaApi, transaction: Transaction, factor: Factor) -> Transaction:
-    """Return the state of a push after a pause. After a failed poll, the user can still confirm it."""
+    """Return the state of a push after a pause.
+
+    If Okta is unavailable or throttles the call, return the old state, so that the caller polls again: the user can still
+    confirm the push.
+    """
     await asyncio.sleep(POLL_SECONDS)
     try:
         with suppress(Unavailable), within(POLL_SECONDS_MAX):

@@ -2,8 +2,11 @@
 
 Without sudo or a role that allows more, a new token gets no policy that its creator lacks. Start with `_create`.
 
-A request can list the name of a grant among its policies. If the creator has that grant, it is a *named grant*: the token
-keeps it in its `Holding`, and not among its policies. `core/grants/held.py` explains which grants a token then has.
+The *creator* is the token that sends the request. A token's *text* is the secret string itself, which the field `id` chooses.
+
+A *grant* gives access to one object without a written policy, and can demand an *approval* for that access. A request can
+list the name of a grant among its policies. If the creator has that grant, it is a *named grant*: the token keeps it in its
+`Holding`, and not among its policies. `core/grants/held.py` explains which grants a token then has.
 
 Source: Vault's API page "Token auth method"; messages recorded from a real server.
 """
@@ -69,7 +72,8 @@ _CHOSEN_ID: Final = (
 easier to guess than a random one."""
 
 EARLY_END_SECONDS: Final = 60
-"""A child may lose this much of its lifetime without a warning, as when it asks for the TTL of its new parent."""
+"""A child ends with its parent. If that shortens its lifetime by no more than this, there is no warning. That is the case if
+it asks for the same TTL as a parent that was just created."""
 _ENDS_WITH_PARENT: Final = (
     "This token ends with its parent, in {} at the latest. To avoid that, create it with -orphan."
 )
@@ -150,7 +154,7 @@ def unused_fields(body: Create, role: TokenRole | None, pattern: str) -> Iterabl
         yield from ("ttl", "lease")
     if body.type != token_type:
         yield "type"
-    if pattern != "create":
+    if pattern != "create":  # At the other routes, the route or the role decides whether the token is an orphan.
         yield "no_parent"
 
 
@@ -251,7 +255,7 @@ def _store(
     uses_of_role = role.num_uses if role is not None else 0
     is_orphan_without_sudo = creation.is_orphan and not creation.has_sudo
     # A maximum that comes only from the role is looked up at each renewal, so it is not stored as the token's own.
-    has_own_maximum = _positive("", body.explicit_max_ttl) > 0
+    has_own_maximum = _seconds_of("explicit_max_ttl", body.explicit_max_ttl) > 0
     entity_id = _entity_id(ctx, creation)
     text, record = Tokens(ctx.view).create(
         policies=policies,
@@ -297,9 +301,9 @@ def _check_fields(body: Create, role: TokenRole | None) -> str:
         raise InvalidRequest("invalid 'entity_alias' value")
     if token_type == BATCH:
         numbers = {
-            "explicit_max_ttl": _positive("explicit_max_ttl", body.explicit_max_ttl),
+            "explicit_max_ttl": _seconds_of("explicit_max_ttl", body.explicit_max_ttl),
             "num_uses": body.num_uses,
-            "period": _positive("period", body.period),
+            "period": _seconds_of("period", body.period),
         }
         for name, number in numbers.items():
             if number:
@@ -342,7 +346,7 @@ def _check_rights(creation: _Creation) -> None:
         raise InvalidRequest("root or sudo privileges required to specify token id")
     if body.no_parent and creation.role is None:
         raise InvalidRequest("root or sudo privileges required to create orphan token")
-    if _positive("period", body.period):
+    if _seconds_of("period", body.period):
         raise InvalidRequest("root or sudo privileges required to create periodic token")
 
 
@@ -375,6 +379,7 @@ def _check_dropped(ctx: RequestContext, dropped: set[str], named_grants: tuple[s
     for name in named_grants:
         if needed := dropped & grants.restricting(name):
             raise InvalidRequest(f"the policy {min(needed)} restricts the grant {name}, so the new token needs it, too")
+    # A grant without a record is a policy from release 0.6.0 (`core/grants/former.py`). Its approval would go with it.
     for name in sorted(dropped & grants.held.keys()):
         if grants.held[name].approval.rules and not Grants(ctx.view).get(name):
             raise InvalidRequest(f"the grant {name} has an approval, so the new token needs it, too")
@@ -388,8 +393,9 @@ def _named_grants(ctx: RequestContext, creation: _Creation) -> tuple[str, ...]:
     acl = ctx.acl
     if acl is None or acl.grants is None or not creation.is_limited_to_creator:
         return ()
+    # A grant of which only the approval applies to the client permits nothing, and so cannot be passed on.
     held = {name for name, granted in acl.grants.held.items() if granted.adding.rules}
-    wanted = set(with_default(creation.body.policies, no_default=True))
+    wanted = set(with_default(creation.body.policies, no_default=True))  # This only normalizes the names.
     return tuple(sorted(wanted.intersection(held).difference(creation.creator.policies)))
 
 
@@ -407,6 +413,7 @@ def _policies(creation: _Creation, named_grants: tuple[str, ...]) -> list[str]:
 
 
 def _own_policies(creation: _Creation, named_grants: tuple[str, ...]) -> list[str]:
+    """Return the policies if no role restricts them: the requested ones, or else all of the creator's."""
     body = creation.body
     role = creation.role
     of_creator = creation.creator.policies
@@ -463,9 +470,9 @@ def _entity_id(ctx: RequestContext, creation: _Creation) -> str:
 
 def _requested_lifetime(body: Create, role: TokenRole | None, token_type: str) -> TokenParameters:
     """Return the lifetime settings of a new token, from the request and the role."""
-    ttl = _positive("ttl", body.ttl) or _positive("lease", body.lease)
-    explicit_max = _positive("explicit_max_ttl", body.explicit_max_ttl)
-    period = _positive("period", body.period)
+    ttl = _seconds_of("ttl", body.ttl) or _seconds_of("lease", body.lease)
+    explicit_max = _seconds_of("explicit_max_ttl", body.explicit_max_ttl)
+    period = _seconds_of("period", body.period)
     if role is not None:
         explicit_max = least(explicit_max, role.explicit_max_ttl_seconds)
         period = least(period, _period_of_role(role, token_type))
@@ -476,7 +483,8 @@ def _period_of_role(role: TokenRole, token_type: str) -> int:
     return role.period_seconds if token_type == SERVICE else 0
 
 
-def _positive(name: str, text: str) -> int:
+def _seconds_of(name: str, text: str) -> int:
+    """Parse the duration in the field `name`; return 0 if the field is empty."""
     if not text:
         return 0
     try:
@@ -511,9 +519,9 @@ def _display_name(wanted: str) -> str:
 def _limits_set_twice(body: Create, role: TokenRole, token_type: str, requested: TokenParameters) -> list[str]:
     """Return a warning for each limit that both the request and the role set; `requested` has the lesser value."""
     warnings = []
-    if _positive("explicit_max_ttl", body.explicit_max_ttl) and role.explicit_max_ttl_seconds:
+    if _seconds_of("explicit_max_ttl", body.explicit_max_ttl) and role.explicit_max_ttl_seconds:
         warnings.append(_SET_TWICE.format("Explicit max TTL", requested.explicit_max_ttl_seconds))
-    if _positive("period", body.period) and _period_of_role(role, token_type):
+    if _seconds_of("period", body.period) and _period_of_role(role, token_type):
         warnings.append(_SET_TWICE.format("Period", requested.period_seconds))
     return warnings
 

@@ -2,6 +2,10 @@
 
 A rotation stores the new key beside the old one, which stays in use until Google accepts the new one. Only then is the old
 key deleted, by the request or else by a task. So the mount has a working key, whichever process dies.
+
+A *removal* is a stored record with a scheduled task that deletes one key at Google (`keys.py`). `retire` schedules a removal,
+and `adopt` cancels that of a new key. `ROOT_KEY` holds the rotation's schedule, and *screens* writes of `config`, so that
+they do not overwrite a rotated key by accident (`sdk/root_credentials/credential.py`).
 """
 
 import asyncio
@@ -27,6 +31,7 @@ from conclave.sdk.root_credentials.credential import RootCredential
 from conclave.sdk.rotation import RESUME_SECONDS, await_backup
 
 ACCESS: Final = "access"
+"""The path of the record `Access`, which has the key and the endpoints, in the mount's storage."""
 ENDPOINT_CHARACTERS_MAX: Final = 1024
 REMOVAL_SECONDS_MAX: Final = 30
 """How long a request that has succeeded waits for removals. Their tasks continue them."""
@@ -62,7 +67,7 @@ def logins_of(access: Access, key: Credentials | None) -> list[Hashable]:
 
 
 def google_of(ctx: MountContext) -> Google:
-    """Return the calls of a mount."""
+    """Return the client with which a mount calls Google."""
     return Google(ctx, access_of(ctx))
 
 
@@ -79,7 +84,7 @@ async def access_change(
 ) -> Callable[[MountContext, bool], Response]:
     """Check the shared fields of a write of `config`, and return the step that stores them.
 
-    That step also gets the stored `disable_automated_rotation`.
+    The step's second argument is the stored `disable_automated_rotation`.
 
     Raises:
         InvalidRequest: one is invalid, or `custom_endpoint` names something other than `services`.
@@ -91,7 +96,10 @@ async def access_change(
             )
     endpoints = {name: _endpoint(name, text, services) for name, text in (sent.custom_endpoint or {}).items()}
     text = clean_value(sent.credentials or "")
-    credentials, fault = await ctx.in_thread(lambda: read_leniently(text)) if text else (None, "")
+    credentials: Credentials | None = None
+    fault = ""  # why the sent file has no usable private key
+    if text:
+        credentials, fault = await ctx.in_thread(lambda: read_leniently(text))
     if credentials is not None and not fault:
         # A tool may write the original key again after a rotation has replaced it. `screened` then removes `credentials` from
         # the write, so that the rotated key stays.
@@ -102,13 +110,14 @@ async def access_change(
 
     def store(step: MountContext, is_disabled: bool) -> Response:
         access = access_of(step)
-        if fault:  # Vault stores any JSON. Here, it must not replace a key.
+        if fault:  # Vault stores any JSON, so such a file is accepted, unless it would replace a private key.
             if access.credentials and access.credentials.private_key:
                 raise InvalidRequest(fault)
             step.advise(f"Google cannot be called until this is corrected: {fault}")
         if sent.credentials is not None and credentials != access.credentials:
             if access.is_generated and access.credentials:
-                retire(step, _key_of(access.credentials))  # Its private half is lost now.
+                # Only this mount has the private half of a rotated key, so nobody can use that key after this write.
+                retire(step, _key_of(access.credentials))
             access = Access(credentials, access.endpoints)
         step.storage.put(ACCESS, structs.replace(access, endpoints=_merged(access, endpoints)))
         ROOT_KEY.save(step, sent, is_disabled=is_disabled)
@@ -142,17 +151,19 @@ class GoogleMount(Engine):
 
     calls_outside = True
     libraries = ("conclave.sdk.connectors.http_pool", "jwt")
+    # A restore must not bring back a key that a rotation has deleted. So it keeps the live key, if that is of the same
+    # account and endpoints (`sdk/engine/restores.py`).
     compared: ClassVar[tuple[Compared, ...]] = (
         Compared(
             Loss.ROOT_CREDENTIALS,
             ACCESS,
             Access,
-            lambda access: [access.credentials],
-            lambda *_: "config",
+            values=lambda access: [access.credentials],
+            name=lambda *_: "config",
             rotated=Rotated(
-                lambda _, access: logins_of(access, access.credentials),
-                taking("credentials", "previous", "is_generated"),
-                lambda _, it: [task for key in (it.credentials, it.previous) if key for task in removals_of(key)],
+                logins=lambda _, access: logins_of(access, access.credentials),
+                merge=taking("credentials", "previous", "is_generated"),
+                tasks=lambda _, it: [task for key in (it.credentials, it.previous) if key for task in removals_of(key)],
             ),
         ),
     )
@@ -180,12 +191,13 @@ class _RootKey(RootCredential):
 
     @override
     def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
-        return "", _secret_of(access_of(ctx).credentials) if sent is None else sent.credentials
+        secret = _secret_of(access_of(ctx).credentials) if sent is None else sent.credentials
+        return "", secret  # There is no separate name of the account: the key file has it.
 
     @override
     def moves(self, ctx: Context, sent: Any) -> bool:
         stored = access_of(ctx)
-        written = Access(None, _merged(stored, sent.custom_endpoint))
+        written = Access(endpoints=_merged(stored, sent.custom_endpoint))
         return any(written.address(service) != stored.address(service) for service in written.endpoints)
 
     @override
@@ -200,7 +212,7 @@ class _RootKey(RootCredential):
 
     @override
     async def replace_secret(self, ctx: MountContext) -> Response:
-        if previous := access_of(ctx).previous:
+        if previous := access_of(ctx).previous:  # The last rotation has not deleted its old key yet.
             await _finish_now(ctx, [_key_of(previous).task], _remove)
         old, new = await _switch_key(ctx)
         return Response({"private_key_id": new.id}, warnings=await _finish_now(ctx, [old.task], _remove))
@@ -261,8 +273,9 @@ async def _switch_key(ctx: MountContext) -> tuple[Key, Key]:
             raise Unavailable("the configuration has just been changed; try again")
         adopt(step, new.key)
         ROOT_KEY.emit(step)
-        step.storage.put(ACCESS, Access(new.credentials, access.endpoints, old, is_generated=True))
-        retire(step, _key_of(old), step.now_ns + RESUME_SECONDS * NANOSECONDS)
+        step.storage.put(ACCESS, Access(new.credentials, access.endpoints, previous=old, is_generated=True))
+        # The request itself removes the old key next. The task is for the case that it fails.
+        retire(step, _key_of(old), due_ns=step.now_ns + RESUME_SECONDS * NANOSECONDS)
 
     await ctx.atomically(switch)
     return _key_of(old), new.key
@@ -291,7 +304,7 @@ async def _remove_unused(ctx: MountContext, task: str) -> Step:
         except RequestError:
             await ctx.atomically(lambda step: ROOT_KEY.note_failure(step) if access_of(step) == access else None)
             raise
-    await google.token()
+    await google.token()  # The token is fetched now, so that the check below comes after this wait, too.
     if await ctx.atomically(access_of) != access:  # The calls above may have waited for a long time.
         return await _remove_unused(ctx, task)
     record = await remove_key(ctx, google, key)

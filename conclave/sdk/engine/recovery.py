@@ -1,4 +1,9 @@
-"""The interface of engines whose single secrets can be recovered from a loaded snapshot, or moved on the server."""
+"""The interface of engines whose single secrets can be recovered from a loaded snapshot, or moved on the server.
+
+A *loaded snapshot* is a backup that the server has opened for reading, beside the live state. To *recover* a secret is to
+write it from there into the live mount. A *move* takes a secret to another path in several atomic steps;
+`system/routes/secret_moves.py` drives it.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
@@ -15,7 +20,7 @@ NOT_IN_SNAPSHOTS: Final = "this path does not support loaded snapshots"
 class SecretStore(Engine, ABC):
     """An engine that stores JSON objects by name. If it is `searchable`, its folders can be recovered, too."""
 
-    snapshot_reads = ("*",)
+    snapshot_reads = ("*",)  # All reads and lists also work in a loaded snapshot.
     secrets_area: ClassVar[str] = ""
     """The part of a secret's path between the mount and the name: "data/"."""
 
@@ -25,7 +30,10 @@ class SecretStore(Engine, ABC):
 
     @abstractmethod
     def recover(self, ctx: MountContext, name: str, data: bytes, past: Context | None) -> Response:
-        """Write a secret. `past` is the mount in the snapshot, unless the data comes from another path or engine."""
+        """Write a recovered secret; `data` is as from `secret_at`.
+
+        `past` is the context of the mount in the snapshot; None if the data comes from another path or engine.
+        """
 
 
 class Side(NamedTuple):
@@ -34,9 +42,10 @@ class Side(NamedTuple):
     Attributes:
         ctx: of its mount.
         name: of the secret.
-        require: gets the operation, the path in the mount and the fields of a request that the move stands for. It raises
-            `PermissionDenied` unless the client may send that request without an approval.
-        revision: the one that the client has seen; empty if it names none.
+        require: checks the client's rights. A move does the work of ordinary requests, and calls this for each, with its
+            operation, its path in the mount and its fields. It raises `PermissionDenied` unless the client may send that
+            request without an approval.
+        revision: the revision of the secret that the client has seen; empty if the client names none.
     """
 
     ctx: MountContext

@@ -17,6 +17,7 @@ from conclave.sdk.errors import InvalidRequest
 FILTER_CHARACTERS_MAX: Final = 2048
 DEPTH_MAX: Final = 16
 SELECTORS: Final = ("data_path", "event_type", "namespace", "operation", "source_plugin_mount")
+"""The fields of an event that a filter can test."""
 
 type Filter = Callable[[Mapping[str, str]], bool]
 """Takes the value of each selector."""
@@ -33,59 +34,66 @@ def parse_filter(text: str) -> Filter:
     if len(text) > FILTER_CHARACTERS_MAX:
         _reject(f"it has more than {FILTER_CHARACTERS_MAX} characters")
     parser = _Parser(_WORD.findall(text))
-    test = parser.any_of(0)
+    test = parser.any_of(depth=0)
     if parser.words:
         _reject(f'expected "and" or "or" before {parser.words[0]}')
     return test
 
 
 class _Parser:
-    """Recursive descent: `not` binds before `and`, and that before `or`."""
+    """Recursive descent, with one method for each line of this grammar. Each consumes its words, and returns their test.
+
+    any_of      all_of {"or" all_of}
+    all_of      term {"and" term}
+    term        "not" term | "(" any_of ")" | comparison
+    comparison  SELECTOR ("==" | "!=") VALUE | SELECTOR "is" ["not"] "empty"
+                | SELECTOR ["not"] ("contains" | "matches") VALUE | VALUE ["not"] "in" SELECTOR
+    """
 
     def __init__(self, words: list[str]) -> None:
         self.words = deque(words)
 
     def any_of(self, depth: int) -> Filter:
         tests = [self._all_of(depth)]
-        while self._takes("or"):
+        while self._consume("or"):
             tests.append(self._all_of(depth))
         return lambda fields: any(test(fields) for test in tests)
 
     def _all_of(self, depth: int) -> Filter:
         tests = [self._term(depth)]
-        while self._takes("and"):
+        while self._consume("and"):
             tests.append(self._term(depth))
         return lambda fields: all(test(fields) for test in tests)
 
     def _term(self, depth: int) -> Filter:
         if depth > DEPTH_MAX:
             _reject(f"it is nested more than {DEPTH_MAX} deep")
-        if self._takes("not"):
+        if self._consume("not"):
             return _negated(self._term(depth + 1))
-        if not self._takes("("):
+        if not self._consume("("):
             return self._comparison()
         test = self.any_of(depth + 1)
-        if not self._takes(")"):
+        if not self._consume(")"):
             _reject('a ")" is missing')
         return test
 
     def _comparison(self) -> Filter:
         left = self._operand()
-        is_about_emptiness = self._takes("is")
-        is_negated = self._takes("not")
-        if is_about_emptiness and self._takes("empty"):
+        is_about_emptiness = self._consume("is")
+        is_negated = self._consume("not")
+        if is_about_emptiness and self._consume("empty"):
             test = _equal(_selector(left), "")
         elif is_about_emptiness:
             _reject('"is" must be followed by "empty" or "not empty"')
-        elif not is_negated and self._takes("=="):
+        elif not is_negated and self._consume("=="):
             test = _equal(_selector(left), self._operand())
-        elif not is_negated and self._takes("!="):
+        elif not is_negated and self._consume("!="):
             test = _negated(_equal(_selector(left), self._operand()))
-        elif self._takes("in"):
+        elif self._consume("in"):
             test = _containing(_selector(self._operand()), left)
-        elif self._takes("contains"):
+        elif self._consume("contains"):
             test = _containing(_selector(left), self._operand())
-        elif self._takes("matches"):
+        elif self._consume("matches"):
             test = _matching(_selector(left), self._operand())
         else:
             _reject(f"expected ==, !=, in, contains, matches or is empty after {left}")
@@ -104,7 +112,8 @@ class _Parser:
         except msgspec.DecodeError:
             _reject(f"{word} has an invalid escape; use backquotes for text with backslashes")
 
-    def _takes(self, word: str) -> bool:
+    def _consume(self, word: str) -> bool:
+        """Remove the next word if it is this one; return whether it was."""
         if not self.words or self.words[0] != word:
             return False
         self.words.popleft()

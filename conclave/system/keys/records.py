@@ -1,13 +1,15 @@
 """Encrypts all records from before the last full epoch again, and then ends their key terms.
 
-A *full epoch* begins with a full rotation. To *end* the earlier key terms is to raise `Keyring.oldest_term` above them. That
-is safe only when no record has such a term, so the work has four stages:
+A *key term* is the number of a data key, and each record names the one that has encrypted it. `operator rotate -all` begins a
+*full epoch* with a new key term. To *end* the earlier key terms is to raise `Keyring.oldest_term` above them, so that they
+open only backups. That is safe only when no record has such a term, so the work has four stages. The first, the *walk*,
+encrypts the records again in the order of their storage keys:
 
     walk with a stored cursor ▸ check every record's key term ▸ compare with a member ▸ raise `Keyring.oldest_term`
 
 * A missed record would be unreadable, so the cursor is not trusted: it may come from a damaged leader, or from a primary
   with other local records. The check has no stored cursor, and rewrites what it finds.
-* A secondary gets the walk from its primary, and then takes the other steps itself.
+* A secondary does not walk, because it gets the rewritten records from its primary. It does the other stages itself.
 * A corrupt record stops the work until the state is repaired.
 """
 
@@ -36,15 +38,16 @@ from conclave.system.keys.pacing import Pace
 log = logging.getLogger(__name__)
 
 STEP_RECORDS: Final = 256
+"""The records in a step of the walk: about two milliseconds."""
 CHECKED_RECORDS: Final = 2048
-"""The records in a step of the walk, and of the check: about two milliseconds each."""
+"""The records in a step of the check: also about two milliseconds."""
 STEP_BYTES: Final = 256 << 10
-"""Or this many bytes. A larger record may fill an entry, so it gets one of its own."""
+"""A step also ends after this many bytes. A larger record may fill an entry, so it gets one of its own."""
 UNCONFIRMED: Final = "the other members do not confirm this node's state"
 
 
 async def reencrypt_records(node: CoreNode, archives: Archives, scope: Scope) -> None:
-    """Do all steps after each full epoch; not on a secondary."""
+    """Do all four stages after each full rotation; not on a secondary."""
 
     async def work() -> None:
         pace = Pace(node, scope, archives)
@@ -69,7 +72,7 @@ async def follow_ended_terms(node: CoreNode, archives: Archives, scope: Scope) -
 
 
 async def _repeat(node: CoreNode, key: bytes, work: Callable[[], Awaitable[None]]) -> None:
-    """Work now and after each change of a record, if there are key terms to end."""
+    """Call `work` now and after each change of the record at `key`, if there are key terms to end."""
     has_changed = asyncio.Event()
     unsubscribe = node.store.overlay.subscribe(key[:PREFIX_BYTES], lambda *_: has_changed.set())
     try:
@@ -83,7 +86,11 @@ async def _repeat(node: CoreNode, key: bytes, work: Callable[[], Awaitable[None]
 
 
 class _Rewriter:
-    """Makes a committed key term the oldest. No later write has an earlier one, so a flushed state has all such records."""
+    """Rewrites the records with a key term before `term`, and then makes `term` the oldest.
+
+    It lists only the records that are flushed to LMDB. That is enough: `term` is committed, so no new write has an earlier
+    key term, and the walk and the check each begin with a flush.
+    """
 
     def __init__(self, node: CoreNode, pace: Pace, term: int) -> None:
         self._node = node
@@ -92,7 +99,7 @@ class _Rewriter:
         self._term = term
 
     async def walk(self) -> None:
-        """Rewrite the records behind the stored cursor."""
+        """Rewrite the records from the stored cursor to the end."""
         log.info("encrypting the records again", extra={"key_term": self._term})
         await self._store.flush_up_to(self._store.overlay.applied_index)
         while await self._pace.commit(self._walk_step):
@@ -101,19 +108,20 @@ class _Rewriter:
     async def finish(self) -> None:
         """Make sure that no record needs the earlier key terms, and end them."""
         await self._store.flush_up_to(self._store.overlay.applied_index)
-        after = b""
+        after = b""  # the last storage key that was checked
         while records := await self._pace.commit(partial(self._rewrite, after, CHECKED_RECORDS)):
-            after = records[-1][0]
+            after, _ = records[-1]
         if not await self._store.confirm_state():  # This node's disk may have lost a record that the others have.
             raise Unavailable(UNCONFIRMED)
         await self._pace.commit(self._end_terms)
         log.info("ended the earlier key terms", extra={"key_term": self._term})
 
     def _walk_step(self, view: StateView) -> bool:
+        """Rewrite the next records, and store the cursor; return False at the end of the walk."""
         walk = read_reencryption(view)
-        if walk.term != self._term:
+        if walk.term != self._term:  # The stored cursor is not of this walk, so start at the first record.
             with closing(self._store.overlay.open_reader()) as reader:
-                walk = Reencryption(walk.oldest_term, self._term, total=reader.count)
+                walk = Reencryption(oldest_term=walk.oldest_term, term=self._term, total=reader.count)
         if not (records := self._rewrite(walk.after, STEP_RECORDS, view)):
             return False
         key, record = records[-1]
@@ -127,8 +135,10 @@ class _Rewriter:
         """Return the next flushed records, and rewrite those that still have an earlier key term."""
         with closing(self._store.overlay.open_reader()) as reader:
             records, _ = first_records(reader.pairs(after), after, count_max, STEP_BYTES)
-        if len(records) > 1 and len(records[-1][1]) > STEP_BYTES:
-            records.pop()  # A large record gets the next step for itself.
+        if len(records) > 1:
+            _, last_record = records[-1]
+            if len(last_record) > STEP_BYTES:
+                records.pop()  # A large record gets the next step for itself.
         term = self._term
         transaction = view.transaction
         for key, flushed in records:
@@ -144,4 +154,4 @@ class _Rewriter:
         if keyring.oldest_term < self._term:
             view.transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring.with_oldest_term(self._term)))
         if read_reencryption(view).oldest_term < self._term:
-            store_fixed(view, REENCRYPTION_KEY, Reencryption(self._term))
+            store_fixed(view, REENCRYPTION_KEY, Reencryption(oldest_term=self._term))

@@ -1,5 +1,9 @@
 """Replaces a secondary's state by that of its archive, and compares the two.
 
+The *archive* is the primary's continuous backup: snapshots, called *bases*, and numbered *segments* with the log entries
+after them. A *reload* replays these, *stages* the resulting records through this cluster's log, and then *swaps* them in
+with one entry (`system/backup/staging.py`):
+
     fetch a base and its segments ▸ authenticate ▸ stage them with this cluster's local records ▸ swap
 
 Unlike a restore, a reload keeps the rows of the event log, and adds no key term and no revocations. An interrupted one
@@ -117,7 +121,10 @@ async def reload(
 
 
 async def rewind(vault: Vault, time_ns: int) -> None:
-    """Take the primary's time, if its offset confirms that it is behind. That needs a swap, so the state is staged again."""
+    """Set this cluster's time back to the primary's, `time_ns`, if `primary_time.py` confirms that the primary was paused.
+
+    Only a swap can set the time back, so the present state is staged again, as if it were a new one.
+    """
     store = vault.store
     # A first draft, which is dropped, tells whether it is worth stopping all writes.
     is_needed = _prepare_rewind(vault.view(vault.serving_keys(), store.writing()), time_ns)
@@ -148,7 +155,11 @@ def _prepare_rewind(draft: StateView, time_ns: int) -> bool:
 
 
 def _keyring_for(keyring: Keyring, reencryption: bytes | None) -> Keyring:
-    """Let a loaded state decide which key terms have ended, because the keyring can be a later one."""
+    """Return the keyring for a loaded state. `reencryption` is that state's encrypted record `Reencryption`, if it has one.
+
+    The primary's keyring can be later than the state, and may have ended key terms that the state's records still use. So
+    the state's own record decides which key terms have ended.
+    """
     with_all_terms = keyring.for_backups()
     if reencryption is None:
         return with_all_terms
@@ -159,7 +170,11 @@ def _keyring_for(keyring: Keyring, reencryption: bytes | None) -> Keyring:
 async def compare(
     vault: Vault, scope: Scope, directory: Path, archive: Archive, last: Segment
 ) -> Coroutine[Any, Any, bool]:
-    """Pin the state, which is at the end of a segment; return a coroutine that tells whether the archive's is equal."""
+    """Begin to compare this cluster's state, which must be at the end of the segment `last`, with the archive's.
+
+    When this returns, a reader has pinned the state, so the caller may apply further segments. The returned coroutine does
+    the slow part, and tells whether the two states are equal apart from their local records.
+    """
     store = vault.store
     barrier = vault.serving_keys().barrier
     local = LocalKeys(barrier)
@@ -197,7 +212,8 @@ async def fetched_with(
     store = vault.store
     header = last.header
     picked: dict[bytes, bytes | None] = dict.fromkeys(wanted_keys)
-    if not last.is_authentic(keyring):  # The replay checks another download of it.
+    # The replay authenticates only its own download of this segment. The caller's copy, `last`, needs a check of its own.
+    if not last.is_authentic(keyring):
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
     async with contextlib.aclosing(fetch(archive, Plan(header, header.until_ns, header.last.index))) as pieces:
         file = await receive(vault, pieces, directory)
@@ -234,4 +250,4 @@ async def _digest(store: ReplicatedState, records: Iterator[Pairs], local: Local
 
 def _replicated(records: Iterator[Pairs], local: LocalKeys) -> Iterator[Pairs]:
     """Return the chunks of records without those that are local to a cluster."""
-    return ([pair for pair in pairs if pair[0] not in local] for pairs in records)
+    return ([pair for pair in pairs if pair[0] not in local] for pairs in records)  # `pair[0]` is the storage key

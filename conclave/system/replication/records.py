@@ -1,4 +1,9 @@
-"""A secondary's local records: its half of the pairing, and its position in the archive."""
+"""A secondary's local records: its half of the pairing, and its position in the archive.
+
+A secondary replays its primary's *archive*, a continuous backup whose numbered *segments* hold the log entries. The *pairing*
+is the exchange of keys that gives it access (`pairing.py`). A cluster becomes the archive's only writer with a *claim*, a
+segment that names it as the owner. *Local* records describe one cluster, and are not replicated.
+"""
 
 from typing import Final
 
@@ -33,7 +38,8 @@ class Upstream(Struct, frozen=True, array_like=True):
     """The record `UPSTREAM_KEY`, which a demoted primary lacks. New fields go last, with defaults.
 
     Attributes:
-        wrapped_key: the pairing's private key under the root key, because other clusters have the keyring.
+        wrapped_key: the pairing's private key, encrypted with this cluster's root key. The keyring would not protect it,
+            because other clusters have the keyring, too.
         secret, segment: see `PairingToken`.
     """
 
@@ -51,7 +57,7 @@ class Progress(Struct, frozen=True, array_like=True):
 
     Attributes:
         number, checksum, until_ns, next_key_term, generation, is_final: of the last segment that is wholly applied.
-        claim: the last one up to that segment.
+        claim: the number of the last segment, up to that one, that is a claim.
         index: the last applied entry of the primary's log; it can be in the next segment.
         is_superseded: whether another cluster has claimed the archive.
         is_revoked: whether the primary has ended the pairing.
@@ -75,17 +81,17 @@ class Progress(Struct, frozen=True, array_like=True):
     @staticmethod
     def after(segment: Segment) -> Progress:
         """Return the position at the end of a segment."""
-        it = segment.header
+        header = segment.header
         return Progress(
-            it.number,
-            segment.checksum,
-            it.until_ns,
-            it.next_key_term,
-            it.claims[-1],
-            it.last.index,
-            generation=it.generation,
-            is_final=it.is_final,
-            time_ns=it.last.time_ns,
+            number=header.number,
+            checksum=segment.checksum,
+            until_ns=header.until_ns,
+            next_key_term=header.next_key_term,
+            claim=header.claims[-1],
+            index=header.last.index,
+            generation=header.generation,
+            is_final=header.is_final,
+            time_ns=header.last.time_ns,
         )
 
 
@@ -100,7 +106,7 @@ def read_progress(view: StateView) -> Progress:
     role = read_role(view)
     # Without a record, this is a former primary. If it has no final segment, and is not about to write one, its demotion
     # was forced, or caused by another cluster's claim.
-    return Progress(role.last_segment, is_superseded=not (role.last_segment or role.is_demoting))
+    return Progress(number=role.last_segment, is_superseded=not (role.last_segment or role.is_demoting))
 
 
 def idle_reason(view: StateView) -> str:
@@ -108,7 +114,7 @@ def idle_reason(view: StateView) -> str:
     progress = read_progress(view)
     if progress.is_superseded:
         return SUPERSEDED
-    if read_upstream(view) is None:
+    if read_upstream(view) is None:  # a former primary; it has a segment's number once its last writes are archived
         return DEMOTED if progress.number else DEMOTING
     return REVOKED if progress.is_revoked else ""
 

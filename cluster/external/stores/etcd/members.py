@@ -5,7 +5,8 @@ Rules enforced here:
 * A member is used only after it has served a linearizable read. So one that is dead, frozen or cut off is passed over.
 * Members are tried in parallel, each a little after the one before (`racing.py`). The one that has failed comes last.
 * A call is never sent to a second member, because the first may have performed it.
-* An advertised address is used only if it leads to the same cluster, and not with less encryption.
+* Besides the *configured* addresses, there are *advertised* ones, which the setting `sync` takes from etcd's list of members.
+  An advertised address is used only if it leads to the same cluster, and not with less encryption.
 """
 
 import asyncio
@@ -28,6 +29,7 @@ from conclave.cluster.external.stores.store import StoreError, StoreMisconfigure
 
 log = logging.getLogger(__name__)
 
+# A URL with a host and a port. The wildcard addresses 0.0.0.0 and [::] name no machine.
 _ADVERTISED: Final = re.compile(r"https?://(?!0\.0\.0\.0:|\[::\]:)([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}")
 
 
@@ -39,7 +41,7 @@ class Members:
     """The members of one etcd cluster.
 
     Args:
-        check: gets each new connection, until it has returned once.
+        check: tests a new connection before its first use, and raises if it is unfit. It is not called again after a success.
     """
 
     def __init__(self, settings: EtcdSettings, check: Callable[[Connection], Awaitable[None]]) -> None:
@@ -80,7 +82,8 @@ class Members:
             if before is not None and before.is_ready:
                 return before
             await self.close()
-            urls = sorted(await self._urls(), key=lambda url: before is not None and url == before.url)
+            failed_url = None if before is None else before.url
+            urls = sorted(await self._urls(), key=lambda url: url == failed_url)  # That one goes last.
             await self._read_files(urls)
             race = Race(self._try, Connection.close, passed_over=(MemberFailed, _TlsMismatch), combine=_most_exact)
             connection = await race.run(urls)
@@ -90,7 +93,7 @@ class Members:
                 await connection.close()
                 raise
             finally:
-                self._connection = connection
+                self._connection = connection  # Even a closed one is kept, so that its member is tried last next time.
             if before is None or before.url != connection.url:
                 log.info("connected to etcd", extra={"member": connection.url})
             return connection
@@ -129,6 +132,7 @@ class Members:
             # An advertised address may lead to any server, so its error decides nothing.
             if url not in self._configured:
                 raise Unreachable("etcd is unreachable") from error
+            # A failed TLS handshake also looks like an unreachable member. A handshake of our own tells the two apart.
             is_direct = url.startswith("http") and not has_proxy()
             if isinstance(error, Unreachable) and is_direct:
                 problem = await tls.handshake_problem(url, self._files)
@@ -155,4 +159,5 @@ class Members:
 
 def _most_exact(errors: Mapping[str, StoreError]) -> StoreError:
     """Prefer the error of a member that has responded: it shows that the settings are right."""
+    # False sorts first, so the order of preference is: any other error, then `_TlsMismatch`, then `Unreachable`.
     return min(errors.values(), key=lambda error: (isinstance(error, Unreachable), isinstance(error, _TlsMismatch)))

@@ -1,4 +1,12 @@
-"""One connection, and the rules for a statement's outcome."""
+"""One connection to PostgreSQL, which runs statements and decides whether they have really succeeded.
+
+PostgreSQL reports success in two cases that must count as failures here:
+
+* A commit was waiting for a synchronous standby, and that wait was cancelled. A failover could lose the commit.
+* A read ran on a server that is not writable, such as a standby, whose data may be outdated.
+
+One failure is hidden from the caller instead: a statement that was rolled back by a serialization failure is repeated.
+"""
 
 import asyncio
 import contextlib
@@ -12,9 +20,9 @@ from conclave.cluster.external.stores.postgresql.statements import Statement
 from conclave.cluster.external.stores.store import StoreError
 
 CONFLICT_PAUSES_SECONDS: Final = (0, 0, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5)
-"""Before each further attempt after a serialization failure."""
+"""The pause before each further attempt after a serialization failure."""
 STATEMENTS_MAX: Final = 32
-"""Descriptions that a connection keeps; a node uses about ten."""
+"""Limit of the prepared statements that a session keeps; a node uses about ten."""
 
 
 class Session:
@@ -22,7 +30,7 @@ class Session:
 
     Args:
         connection: without a statement cache.
-        host: its position in the connection URL.
+        host: the position of its server among the hosts of the connection URL.
         table: quoted, and with its schema.
     """
 
@@ -30,8 +38,8 @@ class Session:
         self.host = host
         self._connection = connection
         self._table = table
-        self._described: dict[str, PreparedStatement] = {}
-        self._is_unconfirmed = False
+        self._described: dict[str, PreparedStatement] = {}  # by template
+        self._is_unconfirmed = False  # `_notice_received` sets it while a statement runs
         connection.add_log_listener(self._notice_received)
 
     @property
@@ -73,7 +81,8 @@ class Session:
         if described is None:
             if len(self._described) >= STATEMENTS_MAX:
                 self._described.clear()
-            # Without a name, the server keeps nothing. asyncpg keeps the types, and sends the text with each execution.
+            # The statement has no name, so the server does not keep it. asyncpg keeps its description, which is the types of
+            # its parameters and columns, and sends its text with each execution.
             described = await self._connection.prepare(statement.template.format(table=self._table), name="")
             self._described[statement.template] = described
         rows: list[asyncpg.Record] = await described.fetch(*statement.arguments)

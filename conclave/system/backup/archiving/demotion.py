@@ -1,7 +1,14 @@
 """Ends a cluster's time as the primary: when another cluster has claimed the archive, or a demotion's last writes are stored.
 
-It runs beside the archive's writer, which can be paused, or busy with a base. It obeys a claim without checking the tag,
-because a forced promotion may use a key term that this cluster lacks.
+A primary appends its log to an *archive*, in numbered *segments*, which its secondaries replay. A promoted secondary becomes
+the archive's *owner* with a *claim*: a segment that names it, with a higher *generation* (`claims.py`). The old primary must
+then become a secondary. In a planned demotion, it does so once its writer has stored the *final* segment.
+
+Each check for a claim also reports to the *role gate*, which holds work back while this primary is *in doubt* about being
+the newest cluster (`core/standing.py`). A check that finds nothing wrong is what ends the doubt.
+
+The demoter runs beside the archive's writer, because that can be paused, or busy with uploading a snapshot. It obeys a claim
+without checking the segment's MAC, because a forced promotion may use a key term that this cluster lacks.
 """
 
 import asyncio
@@ -36,7 +43,8 @@ class Demoter:
     """Watches the archive of replication, for as long as one writer exists.
 
     Attributes:
-        has_looked: set once it has found no claim, or has stopped. Two failures are enough, except after a start.
+        has_looked: set once a check has found no claim, or the task has ended. It is also set if the first two checks fail,
+            unless this primary is in doubt, as it is after a start.
         task: runs until it is cancelled.
     """
 
@@ -54,6 +62,7 @@ class Demoter:
         gate = self._vault.role_gate
         fault = ""
         for attempt in count():
+            # `failure_of` returns the step's error as text, and logs it unless it equals the previous `fault`.
             fault = await failure_of(self._step(), "cannot check whether this cluster is still the primary", fault)
             if fault:
                 gate.note_failed_read()
@@ -83,18 +92,21 @@ class Demoter:
             await self._demote(final.header.number)
         elif self._has_found_claim:
             await self._demote(last_segment=0)
-        elif self.writer.status.pause == TAKEN_OVER or await self._is_superseded():  # The bucket may be gone by now.
+        # If the writer has already met the claim, the archive is not read again, because the bucket may be gone by now.
+        elif self.writer.status.pause == TAKEN_OVER or await self._check_for_claim():
             log.warning("another cluster has claimed the archive; demoting this one")
             self._has_found_claim = True
             await self._demote(last_segment=0)
 
-    async def _is_superseded(self) -> bool:
-        """Read the end of the archive. Without a claim there, tell the role gate whether this cluster is the owner."""
+    async def _check_for_claim(self) -> bool:
+        """Return whether another cluster has claimed the archive. If none has, confirm this primary, or raise a doubt."""
         gate = self._vault.role_gate
         writer = self.writer
         settings = self.writer.status.settings
+        # The count is taken before the read. If the gate begins a new check meanwhile, this read ends no doubt.
         check_count = gate.standing.check_count
-        if settings.is_behind:  # also if the archive cannot be read
+        # `is_behind` means that the archive has writes which this cluster lacks. That holds even if the read below fails.
+        if settings.is_behind:
             gate.raise_doubt(State.DISPUTED)
         # If the settings have no owner, this cluster was promoted without the right to claim, and has left the archive.
         last = await self._last_header() if settings.owner else None
@@ -116,6 +128,8 @@ class Demoter:
         last = status.head
         self._archive = archive
         gate = self._vault.role_gate
+        # The *head* is the segment with the highest number. The *newest* is another one only if an emptied archive has begun
+        # again at 1, and its old segments were then copied back. Finding it takes further reads.
         needs_newest = (status.pause or gate.doubt) and not status.settings.is_behind
         is_first_look = not self.has_looked.is_set()
         if needs_newest or last is None or status.pause or is_first_look:

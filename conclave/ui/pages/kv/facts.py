@@ -15,7 +15,7 @@ from conclave.ui.pages.kv.store import Store, just_before, state_of
 class Facts(NamedTuple):
     """About a secret and its newest version; times are in RFC 3339, or empty."""
 
-    state: str  # as of a `Snapshot`
+    state: str  # "live", "deleted", "destroyed", or "missing" if the secret has no version
     written: str = ""
     owner: str = ""
     expires: str = ""
@@ -24,15 +24,22 @@ class Facts(NamedTuple):
 
 
 async def facts_of(store: Store, folder: str, names: Sequence[str], span: int) -> dict[str, Facts]:
-    """Return what the token may know of some sorted secrets, which lie within `span` successive names of their folder.
+    """Return the facts that the token may know about some secrets of a folder, by name.
 
-    `span` is 0 if the token may not list the folder. A request that fails only leaves facts out.
+    Three sources are tried, each for the secrets that still have no facts: one listing with metadata, a read of each secret's
+    metadata, and a listing without deleted secrets. A request that fails only leaves facts out.
+
+    Args:
+        names: the secrets, sorted.
+        span: how many names the folder's listing has from the first of these secrets to the last, with subfolders and names
+            that are not shown. It is 0 if the token may not list the folder.
     """
     if not (store.is_versioned and names):
         return {}
-    api = store.probe
+    api = store.probe  # The page offers no approval for a call through this client.
     detailed = store.path("detailed-metadata", folder)
     plain = store.path("metadata", folder)
+    # The query for the part of a listing from the first of the secrets to the last.
     window: dict[str, str | int] = {"after": just_before(names[0]), "limit": span}
     found: dict[str, Facts] = {}
 
@@ -71,8 +78,10 @@ def _facts(metadata: Mapping[str, Any]) -> Facts:
     written = newest["created_time"]
     if state != "live":
         return Facts(state, written, owner)
+    # The secret expires at the earlier of its own expiry and the version's scheduled deletion. Either may be unset.
     expires = min(filter(None, (metadata.get("expire_time"), newest["deletion_time"])), default="")
-    is_overdue = 0 < parse_seconds(metadata.get("rotation_period", 0)) < _seconds_since(written)
+    period_seconds = parse_seconds(metadata.get("rotation_period", 0))  # 0: none
+    is_overdue = 0 < period_seconds < _seconds_since(written)
     if due := metadata.get("next_rotation_time"):
         is_overdue = _seconds_since(due) > 0
     is_expired = bool(expires) and _seconds_since(expires) > 0

@@ -202,9 +202,8 @@ class Subject(Struct, frozen=True):
     policies: tuple[str, ...] = ()  # of the token and its identity
     is_authenticated: bool = True
     namespace: Namespace = ROOT_NAMESPACE
-    clear_keys: tuple[
-        str, ...
-    ] = ()  # the response's fields that the route wants unhashed: `Declaration.audited_in_clear`
+    # The response's fields that the route wants unhashed: `Declaration.audited_in_clear`.
+    clear_keys: tuple[str, ...] = ()
     version: str = RUNNING_VERSION  # of the mount's engine
     ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
     works: Works = Works.IN_ROOT  # `Declaration.works`
@@ -212,9 +211,8 @@ class Subject(Struct, frozen=True):
     identity_policies: tuple[str, ...] = ()
     sources: frozenset[Source] = frozenset()  # of the rules that permit the request
     is_stranger: bool = False  # The client has no token that it may use, so `bounds.py` applies.
-    shown: dict[
-        tuple[Style, bool], Shown
-    ] = {}  # the common parts so far, by device and by whether the request is allowed
+    # The common parts so far, by device and by whether the request is allowed.
+    shown: dict[tuple[Style, bool], Shown] = {}
 
 
 def client_id(token: TokenRecord) -> str:
@@ -402,7 +400,7 @@ def _granted(sources: frozenset[Source], operation: Operation, namespace_id: str
 
 
 def _keep[T](parts: dict[Style, T] | None, style: Style, part: T) -> T:
-    """Return a part, after putting it into a cache by device, if there is one."""
+    """Return a part, after putting it into a cache by device, if there is one. The parts of a raw device are not kept."""
     if parts is not None and not style.is_raw:
         if style not in parts and len(parts) >= KEPT_STYLES_MAX:  # The oldest may belong to a device that is gone.
             del parts[next(iter(parts))]

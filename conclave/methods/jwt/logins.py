@@ -7,7 +7,8 @@ Both kinds of login go through these stages:
 3. If the configuration requires it, the provider's *directory* of users adds groups and fields (`completion.py`).
 4. The claims become a `Login`, and are compared with the role's `bound_claims`.
 
-`token_login` returns a coroutine only if a stage must wait. Otherwise, a standby or a worker can prepare the login.
+`token_login` returns a coroutine only if a stage must wait, or if the comparison is large (`GLOB_WORK_MAX`). Otherwise, a
+standby or a worker can prepare the login.
 """
 
 import json

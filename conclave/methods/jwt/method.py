@@ -118,9 +118,8 @@ class Jwt(RoleMethod):
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Create or replace the configuration. It needs exactly one source of keys."""
         before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
-        is_confined = bool(
-            ctx.request.namespace
-        )  # A mount in a namespace must not use the node's files or credentials.
+        # A mount in a namespace must not use the node's files or credentials.
+        is_confined = bool(ctx.request.namespace)
         config = await ctx.call(lambda: checked(body, before, is_confined=is_confined))
         problem = await problem_of(config)
         if problem and not body.skip_jwks_validation:

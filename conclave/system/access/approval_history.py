@@ -1,6 +1,6 @@
 """Drops old entries from the history of approvals, in every namespace.
 
-The history has the requests that needed other people's approval, and have ended. `core/request/approvals/history.py` stores
+The history has the requests for other people's approval, both open and ended. `core/request/approvals/history.py` stores
 it, and decides which entries are *overdue*: older than the time for which they are kept.
 """
 

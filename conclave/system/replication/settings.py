@@ -67,9 +67,8 @@ def changed_settings(view: StateView) -> ArchiveSettings | None:
     if new is None or new == old:
         return None
     local = read_archives(view)[name]
-    if (
-        old is None
-    ):  # The primary's changes are unknown, so all is copied but the endpoint, which may be this cluster's own.
+    if old is None:
+        # The primary's changes are unknown, so all is copied but the endpoint, which may be this cluster's own.
         fields = {field: getattr(new, field) for field in _FIELDS}
         aws_keys = new.aws.keys() - {"aws_s3_endpoint"}
     else:

@@ -35,7 +35,7 @@ SHOWN_AT_FIRST: Final = 6
 """The fields that are not folded away, unless the declaration or a page chooses them."""
 
 CANCELLED: Final = "cancelled"
-"""The name of the Cancel button on a page that lets the person review a form's input. It leads back to the form."""
+"""The name of the button that leads back to a form from the page on which the person reviews its input."""
 
 _FIELD_MENTION: Final = re.compile(r"(?<=[\"'`])\w+(?=[\"'`])|\b\w+_\w+\b|\A\w+")
 """The words of a message that may name a field: a quoted one, one with an underscore, and the first."""

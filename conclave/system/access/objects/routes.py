@@ -230,7 +230,7 @@ class _Routes:
                 yield _Candidate(route, "update", ids)
 
     def _operations_with(self, path: str, effect: Operation) -> Iterable[str]:
-        """Return the operations that have this effect at a path: for "update", also a patch and a create."""
+        """Return the operations that have this effect at a path: for "update", also a patch, a create and a recovery."""
         # Some routes use their object without changing it, as to issue credentials. There, a read and an update do the same.
         is_use = self._group_of(path) in self._engine.using_routes
         if is_use and effect in ("read", "update"):

@@ -443,7 +443,7 @@ class Writer:
             self.on_looked()
 
     async def _claim(self) -> None:
-        """Stop the previous owner at once, by a claim without a base. The loop repeats while that owner's segments win.
+        """Stop the previous owner at once, by a claim without a new base. The loop repeats while that owner's segments win.
 
         The claim is tagged with the same key as the tip, so that the previous owner's secondaries can check it. If this
         cluster cannot do that, nothing is written here, and the next reset is the claim.

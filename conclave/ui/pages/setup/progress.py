@@ -64,10 +64,8 @@ def address_after(ctx: PageContext, progress: Progress, path: str) -> str:
     if not progress.seal["initialized"]:
         is_useless = path == UNSEAL_PATH or (path == JOIN_PATH and not progress.takes_joins)
         return step_address(ctx, INIT_PATH) if is_useless else ""
-    if (
-        path == JOIN_PATH and progress.stage == "contacted"
-    ):  # The node is no member yet, and can choose another cluster.
-        return ""
+    if path == JOIN_PATH and progress.stage == "contacted":
+        return ""  # The node is no member yet, and can choose another cluster.
     if progress.seal["sealed"] or ctx.is_sealed:  # a worker learns of the unsealing slightly later
         return "" if path == UNSEAL_PATH else step_address(ctx, UNSEAL_PATH)
     return own_address(ctx.query.get("next", ""), default=ctx.url(""))

@@ -516,9 +516,8 @@ class Overlay:
         self._is_below_hidden = False
         for batch in batches:
             layers.append(batch.layers[self._live])
-            if batch.is_cleared[
-                self._live
-            ]:  # The table was emptied, so its older layer and its records on disk are void.
+            if batch.is_cleared[self._live]:
+                # The table was emptied, so its older layer and its records on disk are void.
                 self._is_below_hidden = True
                 break
         self._layers = tuple(layers)

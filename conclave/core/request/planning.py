@@ -180,7 +180,7 @@ class Planner:
             return Plan(engine, None, {}, location, info, rejection=unsupported_path)
         declaration = match.declaration
         writes = declaration.writes and not declaration.is_local
-        # Such an operation writes only if its record is missing. That is checked later, so it is not planned as a write.
+        # With `only_creates`, it writes only if its record is missing. That is checked later, so the plan is no write.
         only_creates = writes and declaration.only_creates
         return Plan(
             engine,

@@ -197,9 +197,8 @@ def with_fields(signed: bytes, changed: dict[int, bytes], sign: Callable[[bytes]
     """Return the certificate `signed` with some fields of its signed part replaced (see `with_members`), and signed again."""
     old, algorithm, _ = _leading(read(signed), 3)
     new = with_members(old.encoded, changed)
-    return encode(
-        SEQUENCE, new, algorithm.encoded, encode(BITS, b"\0", sign(new))
-    )  # The 0 is the number of unused bits.
+    # The first byte of a bit string is the number of unused bits.
+    return encode(SEQUENCE, new, algorithm.encoded, encode(BITS, b"\0", sign(new)))
 
 
 def with_members(sequence: bytes, changed: dict[int, bytes]) -> bytes:

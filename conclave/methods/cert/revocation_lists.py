@@ -99,7 +99,7 @@ class RevocationListOperations(Engine):
                 raise InvalidRequest(f"a mount has at most {LISTS_MAX} CRLs")
             step.storage.put(LISTS.path(name), found)
             schedule_refresh(step, LISTS.path(name), found)
-            health_of(step, self.type).forget(LISTS.path(name))  # `sys/health` may still report a failed refresh.
+            health_of(step, self.type).forget(LISTS.path(name))  # Earlier failures were those of the old list.
             return Response()
 
         return write

@@ -46,7 +46,7 @@ class Kind(Struct, frozen=True):
         options: returns further fields for a write, given the target's object.
         described: the names in a read that describe the object, and do not configure it.
         derived: the names in a read that a server computes during a write, and that must come out the same.
-        is_divisible: whether the object may be copied without any of its fields. That is safe if leaving out the whole
+        is_divisible: whether any field may be omitted when the object is copied. That is safe if leaving out the whole
             object would not be more restrictive, as with the tuning of a secrets engine's mount.
         consequence: for the report, if an object is left out.
     """

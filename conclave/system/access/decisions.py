@@ -128,7 +128,9 @@ def query_for(
         fields: replace those of `request`, unless they are empty.
     """
     now_ns = ctx.now_ns
-    ahead_ns = rules_ahead_ns(ctx.view)  # the cluster's time minus the wall clock, because a rule expires at a date
+    # A rule expires at a date, so the ACL needs the cluster's time minus the wall clock. A jump back of the wall clock
+    # counts only once an operator has accepted it.
+    ahead_ns = rules_ahead_ns(ctx.view)
     declared = request.declaration
     path = request.whole_path.removeprefix(ctx.view.namespace.path)
     acl = partial(Acl.compile, policies, fill, now_ns, ahead_ns)

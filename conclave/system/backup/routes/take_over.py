@@ -151,7 +151,7 @@ class TakeOverOperations:
             pause_reason = writer.status.pause
             if not pause_reason:
                 continue
-            # A node with `pause_jobs` is a copy of the cluster. It takes an archive over only to give up lost writes.
+            # A node with `pause_jobs` may be a copy of the cluster. It takes an archive over only to give up lost writes.
             if vault.jobs.is_paused and pause_reason != BEHIND:
                 decision.obstacles.append(f'The archive "{name}" stays paused: {pause_reason}')
             else:

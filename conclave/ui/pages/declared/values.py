@@ -1,8 +1,7 @@
 """The values of a response as rows for people: labels, durations and times, with the secrets told apart. Pure.
 
 A response declares no types. So a value is described by the `Field` of the same name in the route's write, if there is one.
-Its name and its form count, too: a number named `max_ttl` is a duration, and one named `expiration` is a
-time.
+Its name and its form count, too: a number named `max_ttl` is a duration, and one named `expiration` is a time.
 """
 
 import re

@@ -1,7 +1,9 @@
 """The client address behind a proxy: `X-Forwarded-For`, accepted from authorized proxies only. Pure.
 
 Each proxy appends the address of its own client to the list. So the last entry comes from the nearest proxy, and is the only
-one that this proxy guarantees; `hop_skips` goes further back, past the operator's own proxies.
+one that this proxy guarantees; `hop_skips` goes further back, past the operator's own proxies. With the header
+`203.0.113.7, 10.0.0.1`, the client is 10.0.0.1 if `hop_skips` is 0, and 203.0.113.7 if it is 1.
+
 Source: Vault's documentation of the listener, `x_forwarded_for_…`.
 """
 
@@ -24,7 +26,8 @@ class Networks:
 
     def __init__(self, texts: Sequence[str]) -> None:
         self._networks: list[IPv4Network | IPv6Network] = [ip_network(text, strict=False) for text in texts]
-        self.holds = Memo(self._holds, lambda text, _: getsizeof(text)).__getitem__
+        # `holds(address)` is `_holds` with a cache of its results.
+        self.holds = Memo(self._holds, size_of=lambda text, _: getsizeof(text)).__getitem__
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Networks) and other._networks == self._networks
@@ -48,7 +51,14 @@ class Networks:
 
 
 class ForwardedFor(Struct, frozen=True):
-    """The rules of one listener."""
+    """The rules of one listener.
+
+    Attributes:
+        authorized: the proxies whose header is accepted.
+        hop_skips: the number of entries to skip at the end of the list.
+        rejects_not_present: whether a request without the header is rejected. Otherwise, the connection's address counts.
+        rejects_not_authorized: the same for a header from a sender that is not authorized.
+    """
 
     authorized: Networks
     hop_skips: int = 0
@@ -65,11 +75,12 @@ class ForwardedFor(Struct, frozen=True):
         Raises:
             InvalidRequest: the header is missing, malformed or from an unauthorized sender.
         """
+        sender, port = connection
         if not any(value.strip() for value in values):
             if self.rejects_not_present:
                 raise InvalidRequest("missing x-forwarded-for header and configured to reject when not present")
             return connection
-        if not self.authorized.holds(connection[0]):
+        if not self.authorized.holds(sender):
             if self.rejects_not_authorized:
                 raise InvalidRequest(
                     "client address not authorized for x-forwarded-for and configured to reject connection"
@@ -82,7 +93,7 @@ class ForwardedFor(Struct, frozen=True):
                 f"hops to skip ({self.hop_skips}) would skip before earliest chain link (chain length {len(hops)})"
             )
         named = hops[-1 - self.hop_skips].strip().decode("latin-1")
-        return _without_port(named), connection[1]
+        return _without_port(named), port
 
 
 def _without_port(named: str) -> str:

@@ -12,13 +12,15 @@ A member's `raft_id` is random, generated at its admission, and never reused; it
 directory. So a node with a wiped or replaced disk is a new member, whatever its node id. A node that lost acknowledged
 data never returns under its old id.
 
-When an upgrade is finished, an entry raises the version of the membership record to `features.PROTOCOL`.
-Older programs reject such a record, so they cannot serve data that they would misread. The state is flushed later than
-the log, so a node raises the version of its identity's `seed` before it writes that entry. Every release checks the seed
-before it takes part, and names the cause; it would report another `Identity.version` as a bug.
+After an upgrade is finished, an older program must not serve the data, because it would misread it. So an entry raises the
+version of the membership record to `features.PROTOCOL`, and older programs reject a record with that version.
 
-A version below `features.PROTOCOL_MIN` waits for no member: a node raises its seed before it takes part, and a leader raises
-the record before its first write.
+That alone leaves a gap: the record is in the state, which is flushed later than the log. So before a node writes that entry
+to its log, it raises the version of its *seed*, the copy of a membership record in its `Identity`. Every release checks the
+seed before it takes part, and names the cause. Raising `Identity.version` instead would be reported as a bug.
+
+A version below `features.PROTOCOL_MIN` is raised without waiting for the other members: a node raises its seed before it
+takes part, and a leader raises the record before its first write.
 """
 
 from collections.abc import Sequence
@@ -51,6 +53,8 @@ class Member(Struct, array_like=True, frozen=True):
     may_vote: bool = True
 
 
+# A log entry carries its member in `ConfChangeV2.context`. Both types are encoded as arrays, so either decoder reads either
+# form: `Member` ignores the additional field, and `_Raising` has a default for it.
 class _Raising(Member, frozen=True):
     """The member in a log entry, followed by a new version of the membership record; 0: none."""
 
@@ -158,8 +162,8 @@ def with_seed_version(identity: Identity, version: int) -> Identity:
 
 def change_for(kind: ConfChangeKind, member: Member, *, version: int = 0) -> ConfChangeV2:
     """Return the change to propose for one member. The entry contains the member, and may raise the record's version."""
-    told = _Raising(**structs.asdict(member), version=version) if version else member
-    return ConfChangeV2((ConfChange(kind, member.raft_id),), context=_encode(told))
+    context = _Raising(**structs.asdict(member), version=version) if version else member
+    return ConfChangeV2((ConfChange(kind, member.raft_id),), context=_encode(context))
 
 
 def version_of(change: ConfChangeV2) -> int:
@@ -173,7 +177,7 @@ def apply_change(record: MembershipRecord, change: ConfChangeV2, conf_state: Con
     Args:
         record: the membership before it.
         change: from the log entry.
-        conf_state: the resulting configuration of the core.
+        conf_state: the configuration that Raft has derived from the change.
     """
     members = {member.raft_id: member for member in record.members}
     removed = list(record.removed)

@@ -1,4 +1,4 @@
-"""The TLS contexts of clients, from PEM text or files."""
+"""The TLS contexts of outgoing connections. `Tls` has the settings, and `tls_context` builds a context from them."""
 
 import importlib
 import os
@@ -14,7 +14,10 @@ from conclave.formats import pem
 from conclave.formats.text import TextError, read_file
 
 NO_LOGIN_PROTOCOL: Final = "conclave-no-login"
-"""For ALPN: HTTP/1.1, on a connection whose client certificate passes the listener, but reaches no auth method."""
+"""A protocol name for ALPN. It means HTTP/1.1, on a connection whose client certificate must not be used for a login.
+
+If the server chooses it, the certificate only serves to pass the listener, and reaches no auth method.
+"""
 
 
 class TlsError(ValueError):
@@ -65,7 +68,7 @@ class Tls(NamedTuple):
 
 
 class _Context(ssl.SSLContext):
-    """A context that can replace the server's name, for which the drivers have no argument."""
+    """A context that replaces the server's name in each handshake, because the drivers have no argument for that."""
 
     server_name: str
 
@@ -85,14 +88,16 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     else:
         context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         context.server_name = tls.server_name
-    if tls.revocation_list is None:  # Checking an intermediate for revocation needs the chain up to its root.
+    # `verify_like_go` lets a chain end at an intermediate. But checking an intermediate for revocation needs the chain up
+    # to its root.
+    if tls.revocation_list is None:
         verify_like_go(context)
     context.check_hostname = tls.checks_chain and tls.checks_name
     context.minimum_version = tls.version_min or context.minimum_version
     context.maximum_version = tls.version_max or context.maximum_version
     if tls.protocols:
         context.set_alpn_protocols(tls.protocols)
-    if tls.checks_chain or isinstance(tls.authorities, str):
+    if tls.checks_chain or isinstance(tls.authorities, str):  # A text is loaded in any case, to validate it.
         _load_authorities(context, tls)
     if not tls.checks_chain:
         context.verify_mode = ssl.CERT_NONE
@@ -100,7 +105,7 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
         try:
             with ExitStack() as stack:
                 key = None if tls.key is None else _file(tls.key, stack)
-                context.load_cert_chain(_file(tls.certificate, stack), key, lambda: tls.key_password)
+                context.load_cert_chain(_file(tls.certificate, stack), key, password=lambda: tls.key_password)
         except (OSError, ValueError) as error:
             raise KeyPairError(getattr(error, "reason", None)) from None
     return context
@@ -115,13 +120,21 @@ def https_context(tls: Tls) -> ssl.SSLContext:
 
 
 def verify_like_go(context: ssl.SSLContext) -> None:
-    """Trust each authority of a context, even an intermediate, or one that lacks an extension as many private ones do."""
+    """Make a context accept the authorities that Go, and so Vault, accepts.
+
+    A trusted authority may then be an intermediate instead of a root. It may also lack an extension that OpenSSL's strict
+    mode requires, as many private authorities do.
+    """
     context.verify_flags = (context.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT
 
 
 @cache
 def adapt_urllib3() -> None:
-    """Apply `verify_like_go` to urllib3. Its function is replaced, because the libraries of clouds take no context."""
+    """Apply `verify_like_go` to all connections of urllib3.
+
+    The libraries of cloud providers use urllib3, and take no context. So this replaces the function with which urllib3
+    starts TLS. `cache` makes that happen only once.
+    """
     connection: Any = importlib.import_module("urllib3.connection")
     original = getattr(connection, "ssl_wrap_socket", None)
     if original is None:  # The name is private. Without it, urllib3 only checks more strictly.
@@ -141,6 +154,7 @@ def cause_of(error: OSError) -> str:
 
 
 def _file(content: str | Path, stack: ExitStack) -> str | Path:
+    # `load_cert_chain` takes only paths. So PEM text gets a file, which lasts until `stack` closes.
     return stack.enter_context(pem.as_file(content)) if isinstance(content, str) else content
 
 

@@ -1,4 +1,4 @@
-"""Sends the records of a snapshot to `sys/import`, and finds out the outcome.
+"""Sends the records of a snapshot of Vault or OpenBao to `sys/import`, as one stream, and finds out the outcome.
 
 The server changes nothing before the stream's last frame. So a failure before that frame has no effect, and after it only the
 server knows the outcome: it is asked, and the stream is never sent again blindly.
@@ -35,7 +35,7 @@ _PHASES: Final = {"receiving": "Receiving the records", "translating": "Translat
 
 
 class Imported(Struct, frozen=True):
-    """The import that a cluster has completed."""
+    """The import that a cluster has completed. `cluster_id` and `index` identify the snapshot that it came from."""
 
     cluster_id: str
     index: int
@@ -47,6 +47,8 @@ class Imported(Struct, frozen=True):
 
 
 class Status(Struct, frozen=True):
+    """The response to a read of `sys/import`."""
+
     phase: str  # empty if no import is running
     done: int = 0
     total: int = 0
@@ -86,14 +88,14 @@ class Transfer:
         """Send the records, wait while the server works, and return its report.
 
         Raises:
-            Unreadable: the snapshot has a fault that only this pass shows; nothing has changed.
+            Unreadable: the snapshot has a fault that shows only now, when its records are read; nothing has changed.
         """
         try:
             with closing(Progress(self._stderr)) as progress, self._watcher(progress) as is_sent:
                 frames = self._frames(snapshot, archive, progress, is_sent)
                 reply = self._client.stream(PATH, frames, {"dry_run": "true"} if self._is_dry else None)
         except (NoResponse, Rejected) as error:
-            if isinstance(error, Rejected) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+            if _is_refusal(error):
                 raise
             return self._after_failure(error, snapshot.header)
         report: dict[str, Any] = reply.json()["data"]
@@ -106,7 +108,8 @@ class Transfer:
             if frame == import_stream.END:
                 self.may_have_changed = not self._is_dry
                 is_sent.set()
-            elif not number % PROGRESS_FRAMES:  # the second pass starts after the header
+            elif number % PROGRESS_FRAMES == 0:
+                # The file is read twice. Frame 0, the header, comes before the second pass has reset the position.
                 progress.show(_SENDING, archive.position_bytes if number else 0, archive.size_bytes)
             yield frame
 
@@ -146,21 +149,25 @@ class Transfer:
 
     def _settled(self) -> Status:
         """Return the status once no import is running."""
-        reached = time.monotonic()
+        last_response_at = time.monotonic()
         with closing(Progress(self._stderr)) as progress:
             while True:
                 try:
                     status = _status(self._polling_client)
                 except (NoResponse, Rejected) as error:
-                    is_final = isinstance(error, Rejected) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
-                    if is_final or time.monotonic() - reached > OUTAGE_SECONDS_MAX:
+                    if _is_refusal(error) or time.monotonic() - last_response_at > OUTAGE_SECONDS_MAX:
                         raise
                 else:
                     if not status.phase:
                         return status
-                    reached = time.monotonic()
+                    last_response_at = time.monotonic()
                     _show(progress, status)
                 time.sleep(POLL_SECONDS)
+
+
+def _is_refusal(error: ServerError) -> bool:
+    # A status below 500 is the server's final decision. After any other error, the outcome is open.
+    return isinstance(error, Rejected) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def _status(client: Client) -> Status:

@@ -1,4 +1,8 @@
-"""What `setup` remembers on a machine, so that a repeat continues. It never has a key share or a password."""
+"""What `conclave setup` remembers in a file on a machine, so that a second run continues where the first has stopped.
+
+The file never has a key share or a password. A cluster's first node is initialized by `setup`. Each further node joins with
+an *invitation*, and gets an *admission* for it: the cluster's settings for the new node (`invitation.py`).
+"""
 
 import hashlib
 from enum import IntEnum
@@ -26,10 +30,14 @@ class Progress(Struct):
     """The content of the progress file. New fields have defaults.
 
     Attributes:
+        names: names of the whole cluster, such as a load balancer's, for the nodes' TLS certificates.
+        admin: the user name of the first administrator.
+        is_tls_managed: whether the cluster issues the node's certificate, instead of the operator.
+        ca_file: the file with the CA of the nodes' certificates; may be empty.
         written: by path, the digests of each content that `setup` wrote there, the newest last.
         initialized_at: the Unix time just before the request to `sys/init`.
         keys_file: receives the key shares.
-        root_token: until it is revoked.
+        root_token: the first root token, until it is revoked.
         invitation: the digest of the invitation that brought `admission`.
         key_pem: the key that an invitation is bound to, until the node is a member.
         admission: the server looks for it, too; see `is_invited` in `server/settings.py`.
@@ -66,6 +74,7 @@ class Progress(Struct):
             ) from None
 
     def save(self, file: Path) -> None:
+        # `replacing` leaves such a file behind if the process is killed.
         for leftover in file.parent.glob(f"{file.name}.*.incomplete"):
             leftover.unlink()
         with replacing(file) as opened:

@@ -41,7 +41,20 @@ _unsealings = itertools.count(1)
 
 
 class FakeReplica:
-    """`Replica`, `Peers` and `Membership` of one node. Other members are those in `network`."""
+    """`Replica`, `Peers` and `Membership` of one node (`cluster/replica.py`). Other members are those in `network`.
+
+    Attributes:
+        holds: whether proposed entries wait for `commit` or `lose`.
+        is_leased: whether this node has the read lease while it leads.
+        is_overloaded: makes `propose` raise `Overloaded`.
+        has_quorum: if False, `read_barrier` raises `NoQuorum`.
+        loses_responses: this node handles the calls of `call_leader`, but their callers get `Unreachable`.
+        store_fault: makes `look_for_cluster` raise `NoQuorum` with this text, while the node is in no cluster.
+        barriers: the number of read barriers that have succeeded.
+        admitted: the node ids that were passed to `admit`.
+        asked: a task for each call that this node has got as the leader.
+        unsealing: a number that changes each time the node is unsealed.
+    """
 
     def __init__(self, node_id: str = "n1") -> None:
         self.node_id = node_id
@@ -54,7 +67,11 @@ class FakeReplica:
         self.is_overloaded = False
         self.has_quorum = True
         self.index = 0
-        self.log: list[tuple[int, int, bytes]] | None = None  # A list gets index, term and data of committed entries.
+        self.log: list[tuple[int, int, bytes]] | None = (
+            None  # Set it to a list to get index, term and data of each commit.
+        )
+        # A held entry is first in `_entries`, where an open one can still get more writes. Reading `waiting` moves it on to
+        # `_waiting`.
         self._entries = EntryQueue()
         self._positions: list[LogPosition] = []  # of `_entries`
         self._waiting: list[tuple[int, int, bytes]] = []
@@ -105,7 +122,7 @@ class FakeReplica:
         self.node_state = NodeState.LEADER
         for replica in self.network.values():
             replica.leader_id = self.node_id
-        self._apply(self.index + 1, self.term, b"")
+        self._apply(self.index + 1, self.term, b"")  # As in Raft, a term begins with an empty entry.
         self.machine.node_state_changed(NodeState.LEADER, self.term)
 
     def follow(self, term: int | None = None) -> None:
@@ -117,14 +134,14 @@ class FakeReplica:
 
     @property
     def waiting(self) -> list[tuple[int, int, bytes]]:
-        """Term, index and data of the held entries; an open one is closed."""
+        """Term, index and data of the held entries. Reading this closes an open entry, so no further write can share it."""
         for position, data in zip(self._positions, self._entries.take_all(), strict=True):
             self._waiting.append((position.term, position.index, data))
         self._positions.clear()
         return self._waiting
 
     def commit(self, count: int | None = None) -> None:
-        """Commit held entries, on every node of the network."""
+        """Commit the first `count` held entries, by default all, on every node of the network."""
         taken = self.waiting[:count]
         self._waiting = self.waiting[count:] if count is not None else []
         for term, index, data in taken:
@@ -157,6 +174,7 @@ class FakeReplica:
             self.log.append((index, term, data))
         for replica in self.network.values():
             assert replica.machine is not None
+            # A replica that has missed an entry, or already has this one, is skipped.
             if replica.machine.applied[0] == index - 1:
                 replica.machine.apply(index, term, data)
                 replica.index = max(replica.index, index)

@@ -32,13 +32,14 @@ SCATTERED_NAMES_MAX: Final = 131_072
 40 ms for this many. A longer page is copied in steps, so that its encoding cannot delay heartbeats until an election."""
 COPIED_AT_ONCE: Final = 4096
 UNREAD_SPARE: Final = 4096
-"""A directory starts again when its unread records exceed its names by this number. That at most doubles the next listing's
-work, and bounds the memory of a directory that is no longer listed."""
+"""A directory's cached names are dropped when its unread records outnumber them by more than this. Reading all again at most
+doubles the next listing's work, and dropping bounds the memory of a directory that is written, but no longer listed."""
 DIRECTORIES_MAX: Final = 256
 CACHED_BYTES_MAX: Final = 256 << 20
 """Limits of the cache: about 1,200,000 names of usual length."""
 BUDGET_FACTOR: Final = 2
-"""It also has at most this multiple of the cache budget. It is not part of that, because a miss can take seconds."""
+"""This cache is also limited to this multiple of the budget that the other caches share (`caching.py`). It does not count
+towards that budget, because a miss here can take seconds."""
 _NAME_OVERHEAD_BYTES: Final = 200  # the objects of name and storage key, and their entries in a dictionary and a list
 
 
@@ -125,9 +126,11 @@ class LargeListing:
         while not names.is_read:
             self._read(READ_AT_ONCE)
         unsettled = self._view.unsettled_keys(names.directory_id)
+        # Each unsettled key may remove one committed name from the page, so that many more are fetched.
         found = names.page(after, limit + len(unsettled))
         if not unsettled:
             return found
+        # Take out the committed names at these keys, and put in the names that the view has there.
         replaced = set(map(names.name_at, unsettled))
         present = [name for name in map(self._view.name_under, unsettled) if name is not None and name > after]
         return sorted([name for name in found if name not in replaced] + present)[:limit]
@@ -201,8 +204,10 @@ class SortedNames:
         if self._cursor is not None and len(unread) < count:
             keys = committed.keys_in(self.directory_id, self._cursor, limit=SCANNED_AT_ONCE)
             unread |= {key: None for key in keys if key not in self._by_key}
+            # With a zero byte appended, a key becomes the lowest one after it. A short result is the end of the directory.
             self._cursor = keys[-1] + b"\0" if len(keys) == SCANNED_AT_ONCE else None
         for _ in range(min(count, len(unread))):
+            # `popitem` removes this key, the last one. It does so only after the read, which may raise.
             key = next(reversed(unread))
             record = committed.record_under(key)
             unread.popitem()

@@ -33,7 +33,7 @@ from conclave.storage.errors import Corrupt
 
 # flags, magic, version, free list, catalog, last page, transaction
 _META: Final = struct.Struct("<10xH4xII16x48s48sQQ")
-_TREE: Final = struct.Struct("<IHH24xQQ")
+_TREE: Final = struct.Struct("<IHH24xQQ")  # the fields of `_Tree`
 _PAGE: Final = struct.Struct("<Q2xHHH")  # number, flags, start and end of the free space
 _OVERFLOW_PAGE: Final = struct.Struct("<Q2xHI")  # number, flags, count of pages
 _NODE: Final = struct.Struct("<IHH")  # size of the value or number of the child, flags, size of the key
@@ -43,20 +43,21 @@ _OTHER_MAGIC_OFFSETS: Final = (12, 24)  # on a 32-bit machine, and in LMDB 1.0
 _NO_PAGE: Final = 2**64 - 1
 _PAGE_SIZES: Final = (4096, 8192, 16384, 32768)
 _DEPTH_MAX: Final = 32
+# Flags with the names of mdb.c: `_P_` for the kind of a page, `_F_` for a node.
 _P_BRANCH = 1
 _P_LEAF = 2
 _P_OVERFLOW = 4
 _P_META = 8
-_F_BIGDATA = 1
-_F_SUBDATA = 2
-_INTEGER_KEYS: Final = 8
+_F_BIGDATA = 1  # The value lies in overflow pages.
+_F_SUBDATA = 2  # The value describes a table, as in the catalog.
+_INTEGER_KEYS: Final = 8  # a flag of a tree
 _ABOVE_ALL_KEYS: Final = b"\xff" * 512
 
 type _Leaf = tuple[list[bytes], list[bytes]]  # keys and values
 
 
 class _Tree(NamedTuple):
-    page_bytes: int  # only that of the free list has it
+    page_bytes: int  # the file's page size, but only in the tree of the free list
     flags: int
     depth: int
     record_count: int
@@ -93,7 +94,12 @@ def verify_file(directory: Path, tables: Collection[str]) -> None:
 def readable_pairs(
     directory: Path, table: bytes, page_bytes: int, fallback: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield what remains of a table, given by its catalog record in an open read; `fallback` for another layout."""
+    """Yield the keys and values that can still be read from a damaged table. Unreadable pages and nodes are skipped.
+
+    Args:
+        table: the table's record in the catalog. The caller keeps the read transaction open in which it has found it.
+        fallback: is yielded instead if the file has another layout, or the table is empty.
+    """
 
     def below(number: int, height: int) -> Iterator[tuple[bytes, bytes]]:
         with contextlib.suppress(Corrupt, struct.error, OSError):
@@ -125,6 +131,7 @@ def readable_pairs(
 
 
 def _has_known_layout(start: bytes) -> bool:
+    # Only a magic number at the place of another layout excludes a file. A missing one is damage, which the check reports.
     return (
         bool(start)
         and sys.byteorder == "little"
@@ -141,6 +148,7 @@ class _File:
         first = self._read_meta(0)
         self._page_bytes = first.free_list.page_bytes
         second = self._read_meta(self._page_bytes)
+        # Page 0 gets the transactions with even numbers.
         is_consecutive = first.transaction % 2 == 0 and abs(first.transaction - second.transaction) == 1
         is_new = first == second and first.transaction == 0
         _require(
@@ -164,8 +172,9 @@ class _File:
         for names, values in self._leaves(meta.catalog):
             for name, tree in zip(names, map(_tree, values), strict=True):
                 _require(name.decode(errors="replace") in tables and not tree.flags, "it has an unknown table")
-                for _ in self._leaves(tree):
+                for _ in self._leaves(tree):  # The walk itself does the checks.
                     pass
+        # A record of the free list has the number of a transaction as its key, and the pages that it has freed as its value.
         for transactions, values in self._leaves(meta.free_list):
             is_past = all(len(key) == _NUMBER_BYTES and int.from_bytes(key) <= meta.transaction for key in transactions)
             _require(is_past, "the free list has an unknown transaction")
@@ -174,6 +183,7 @@ class _File:
         _require(meta.last_page < len(self._taken) + len(self._unwritten), "it ends too early")
 
     def _take_free(self, value: bytes) -> None:
+        # The value has a count, and then that many page numbers in descending order.
         (count,) = struct.unpack_from("<Q", value)
         numbers = struct.unpack_from(f"<{count}Q", value, _NUMBER_BYTES)
         _require(all(map(gt, numbers, numbers[1:], strict=False)), "the free list is out of order")

@@ -11,10 +11,10 @@ lazy from conclave.kubernetes.injector.settings import CannotStart, read_setting
 
 
 class _Option(NamedTuple):
-    """A flag and its variable.
+    """A flag, and the environment variable that applies if the flag is not given.
 
     Attributes:
-        annotation: the annotation whose default it sets; empty for a setting of the webhook itself.
+        annotation: the pod annotation whose default it sets; empty for a setting of the webhook itself.
         short_variable: the variable without its prefix, if it differs from the flag's name.
     """
 
@@ -34,6 +34,7 @@ class _Option(NamedTuple):
         return Flag(self.name, f"{text} Variable: {self.variable}.", self.kind)
 
     def value(self, call: Call) -> str | None:
+        """Return the text of the flag, or else of the variable; None if neither is set."""
         if call.flags.is_given(self.name):
             return str(call.flags.boolean(self.name)) if self.kind is Kind.BOOLEAN else call.flags.text(self.name)
         return clean_value(call.environment[self.variable]) if self.variable in call.environment else None
@@ -58,7 +59,12 @@ _OPTIONS: Final = (
         "tls-secret", "Name of the Secret of -use-leader-elector, in the namespace that the variable NAMESPACE names."
     ),
     _Option("vault-cacert-bytes", "The server's CA certificate for agents: PEM, plain or in base64."),
-    _Option("vault-address", "The server's addresses for agents, with commas; required.", "service", "VAULT_ADDR"),
+    _Option(
+        "vault-address",
+        "The server's addresses for agents, with commas; required.",
+        annotation="service",
+        short_variable="VAULT_ADDR",
+    ),
     _Option("vault-image", annotation="agent-image"),
     _Option("vault-auth-type", annotation="auth-type"),
     _Option("vault-auth-path", annotation="auth-path"),
@@ -105,7 +111,7 @@ def injector(call: Call) -> int:
             continue
         if option.annotation:
             annotation_defaults[option.annotation] = value
-        elif value:
+        elif value:  # An empty value leaves the webhook's own default in place.
             webhook_settings[option.name] = value
     webhook_settings["namespace"] = call.environment.get("NAMESPACE", "")
     try:

@@ -1,5 +1,10 @@
 """The options of each type of audit device, and their valid values. Pure.
 
+All options are strings. `check_options` validates those of a new device. Earlier releases stored options without these
+checks, so some readers here treat an invalid value as not given.
+
+A *declared* device comes from an `audit` block of the configuration, instead of from a client's request.
+
 Source: Vault's pages "Audit devices", "File", "Socket" and "Syslog".
 """
 
@@ -13,7 +18,7 @@ from conclave.sdk.errors import InvalidRequest
 FILE_MODE: Final = 0o600
 _READ_AND_WRITE_BITS: Final = 0o666
 WRITE_SECONDS_MAX: Final = 2.0
-"""How long a device may accept nothing, unless `write_timeout` sets another limit."""
+"""How long a write may wait for a device that accepts no data, unless `write_timeout` sets another limit."""
 LOG_BYTES_MIN: Final = 1 << 20
 """The lowest `max_bytes`. A smaller number was probably meant in another unit."""
 FILE_OPTIONS: Final = ("file_path", "path", "max_bytes")
@@ -30,7 +35,7 @@ _FALSE: Final = frozenset({"0", "f", "false"})
 
 
 def check_options(kind: str, options: Mapping[str, str]) -> list[str]:
-    """Check the options without opening a device; return the names of those without effect.
+    """Check the options without opening a device; return the names that this type does not know, and so ignores.
 
     Raises:
         InvalidRequest: the type is unknown, or a value is invalid.
@@ -49,6 +54,7 @@ def check_options(kind: str, options: Mapping[str, str]) -> list[str]:
             raise InvalidRequest("with chain, the prefix must not contain a line break or a byte-order mark")
     if kind == "file" and options.get("max_bytes") and not bytes_max(options):
         raise InvalidRequest(f"max_bytes must be a number of bytes, and at least {LOG_BYTES_MIN}")
+    # These two raise for an invalid value; their results are not needed here.
     file_mode(options)
     write_seconds_max(options)
     return sorted(set(options) - _COMMON - _BY_TYPE[kind])
@@ -57,7 +63,11 @@ def check_options(kind: str, options: Mapping[str, str]) -> list[str]:
 def is_switched_on(options: Mapping[str, str], name: str, *, default: bool = False) -> bool:
     """Return a boolean option; an invalid one, stored by an earlier version, counts as not given."""
     text = options.get(name, "").lower()
-    return text in _TRUE or (default and text not in _FALSE)
+    if text in _TRUE:
+        return True
+    if text in _FALSE:
+        return False
+    return default
 
 
 def is_jsonx(options: Mapping[str, str]) -> bool:
@@ -83,7 +93,7 @@ def file_mode(options: Mapping[str, str]) -> int:
     Clients choose a part of the content, so the file must not be executable.
 
     Raises:
-        InvalidRequest: they are invalid.
+        InvalidRequest: `mode` is invalid.
     """
     text = options.get("mode", "")
     if text in ("", "0000"):
@@ -113,7 +123,7 @@ def bytes_max(options: Mapping[str, str]) -> int:
 
 
 def write_seconds_max(options: Mapping[str, str]) -> float:
-    """Return how long a device may accept nothing.
+    """Return how long a write may wait for a device that accepts no data.
 
     Raises:
         InvalidRequest: `write_timeout` is not a duration above 0.

@@ -1,4 +1,9 @@
-"""Tries a new list of devices. If only failing ones remained, the node would reject every request."""
+"""Tries a new list of audit devices before it replaces the present one, as at a restore or a change of the configuration.
+
+If only failing devices remained, the node would reject every request. So at least one device of the list must work.
+
+A *declared* device comes from an `audit` block of the configuration. Clients create the others through the API.
+"""
 
 import asyncio
 import contextlib
@@ -17,18 +22,23 @@ POLL_SECONDS: Final = 0.02
 
 
 def devices_after(configured: Sequence[AuditDevice], stored: Sequence[AuditDevice]) -> list[AuditDevice]:
-    """Return the stored devices once the leader has applied the `audit` blocks among the configured ones."""
+    """Return what `stored` will be once the leader has applied its `audit` blocks.
+
+    The devices of clients stay. The declared ones are replaced by the declared ones in `configured`, except at a path that
+    a client's device has.
+    """
     created_by_clients = {each.path: each for each in stored if not each.is_declared}
     declared = [each for each in configured if each.is_declared and each.path not in created_by_clients]
     return [*created_by_clients.values(), *declared]
 
 
 def is_among(device: AuditDevice, others: Sequence[AuditDevice]) -> bool:
+    """Tell whether one of `others` has the same type and options, at whatever path."""
     return any((each.type, each.options) == (device.type, device.options) for each in others)
 
 
 async def why_all_fail(broker: AuditBroker, devices: Sequence[AuditDevice], *, is_dry: bool = False) -> str:
-    """Return the cause for each device; an empty string if one works on this node, or if there is none.
+    """Return why each device fails; an empty string if one works on this node, or if the list is empty.
 
     It writes no record. With `is_dry`, it creates no file either, and so cannot notice a full disk.
     """
@@ -43,6 +53,8 @@ async def why_all_fail(broker: AuditBroker, devices: Sequence[AuditDevice], *, i
 def _open_any(
     devices: Sequence[AuditDevice], failing: Sequence[AuditDevice], forbidden: Sequence[Path], *, is_dry: bool = False
 ) -> str:
+    # Returns an empty string as soon as one device works, and otherwise the causes of all. `forbidden` are the directories
+    # in which audit logs are not allowed.
     causes = []
     for each in devices:
         if is_among(each, failing):  # It may still open: a stalled collector accepts connections.
@@ -62,7 +74,8 @@ def _open_any(
 
 
 def _check(device: Device) -> None:
-    """Wait while a socket connects. A test record would break the chain of a log."""
+    # This writes no test record, because that would break the hash chain of a log. A device is busy while its socket
+    # connects, so the check is repeated. If it is still busy at the end, the last call raises that as its failure.
     until = time.monotonic() + PROBE_SECONDS_MAX
     while time.monotonic() < until:
         with contextlib.suppress(DeviceBusy):

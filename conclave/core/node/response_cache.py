@@ -20,19 +20,21 @@ RESPONSE_BYTES_MAX: Final = 64 * 1024
 
 
 class ResponseCache:
-    """The latest of these responses.
+    """The leader's latest responses to forwarded requests without a log entry.
 
     Args:
-        monotonic_seconds: for their age.
+        monotonic_seconds: the clock by which responses expire.
     """
 
     def __init__(self, monotonic_seconds: Callable[[], float]) -> None:
         self._now = monotonic_seconds
+        # By request id: the time of expiry, and the encoded outcome. The oldest comes first.
         self._responses: OrderedDict[bytes, tuple[float, bytes]] = OrderedDict()
 
     def add(self, request_id: bytes, response: bytes) -> None:
-        """Add an encoded outcome."""
+        """Add an encoded outcome, unless it is longer than `RESPONSE_BYTES_MAX`."""
         now = self._now()
+        # Drop the oldest response as long as it has expired.
         while self._responses and next(iter(self._responses.values()))[0] < now:
             self._responses.popitem(last=False)
         if len(response) <= RESPONSE_BYTES_MAX:
@@ -41,7 +43,7 @@ class ResponseCache:
             self._responses.popitem(last=False)
 
     def get(self, request_id: bytes) -> bytes | None:
-        """Return an outcome; None if there is none."""
+        """Return an encoded outcome; None if there is none, or it has expired."""
         until, response = self._responses.get(request_id, (0.0, b""))
         return response if response and self._now() <= until else None
 

@@ -3,9 +3,12 @@
     forwarding node: request and first piece, then the others ─▶ leader: handles the request while it reads the pieces
                 ◀─ to each piece: continue, or the outcome of the request
 
+The first call carries the request without its body. The last call has an empty piece, which marks the end. A reply without
+an outcome means "continue".
+
 Rules it enforces:
 
-* The leader checks and records the request like one of its own clients', with the same token, before it accepts more pieces.
+* The leader authorizes and audits the request like a direct one, with the same token, before it accepts more pieces.
 * Only one piece is in transit at a time, so the client is read as fast as the leader can store the pieces.
 * Nothing is sent twice. A piece without a response aborts the upload: nothing has happened, unless it was the last one;
   then only the log knows the outcome.
@@ -72,29 +75,31 @@ class Uploads:
         """
         assert request.upload is not None, "only for requests with an upload"
         upload_id = urandom(UPLOAD_ID_BYTES)
-        first: Request | None = structs.replace(request, upload=None)
+        unsent_request: Request | None = structs.replace(request, upload=None)  # None after the first call
         try:
-            async for piece in _regular(request.upload):
-                outcome = await self._call(
-                    RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX
-                )
-                if outcome is not None:
+            async for piece in _in_pieces(request.upload):
+                rpc = RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, unsent_request, piece=piece)
+                outcome = await self._call(rpc, PIECE_SECONDS_MAX)
+                if outcome is not None:  # The request has ended before its body, as after a denial.
                     return outcome
-                first = None
-        except InvalidRequest:
+                unsent_request = None
+        except InvalidRequest:  # Reading the client's body has failed.
             abort = RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, is_aborted=True)
             with contextlib.suppress(Unavailable):
                 await self._call(abort, PIECE_SECONDS_MAX)
             raise
-        outcome = await self._call(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first), END_SECONDS_MAX)
+        end = RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, unsent_request, piece=b"")
+        outcome = await self._call(end, END_SECONDS_MAX)
         return outcome if outcome is not None else Unavailable(UNKNOWN_OUTCOME)
 
     async def _call(self, rpc: RpcRequest, seconds_max: float) -> Outcome | None:
+        # Returns None if the leader wants the next piece.
+        is_first = rpc.request is not None
         is_last = not rpc.piece
         try:
             response = _decode_response(await self._peers.call_leader(_encode(rpc), timeout_seconds=seconds_max))
         except NotLeader:
-            raise Unavailable(BROKEN_OFF if rpc.request is None else NO_LEADER) from None
+            raise Unavailable(NO_LEADER if is_first else BROKEN_OFF) from None
         except Unreachable:
             raise Unavailable(UNKNOWN_OUTCOME if is_last else BROKEN_OFF) from None
         return decode(response.outcome) if response.outcome else None
@@ -122,6 +127,7 @@ class Uploads:
     def _begin(self, upload_id: bytes, request: Request, sender: str) -> _Arriving:
         loop = asyncio.get_running_loop()
         arriving = self._arriving[upload_id] = _Arriving(loop.create_future())
+        # `serve` removes the upload when it reports the outcome. This timer does so if no further call comes to fetch it.
         arriving.outcome.add_done_callback(
             lambda _: loop.call_later(SILENCE_SECONDS_MAX, self._arriving.pop, upload_id, None)
         )
@@ -132,7 +138,7 @@ class Uploads:
 
 
 class _Arriving:
-    """An upload, as its handler reads it.
+    """An upload on the leader. `take` puts each piece in, and the request's handler iterates over them.
 
     Args:
         outcome: the outcome of the request, once known.
@@ -150,6 +156,7 @@ class _Arriving:
 
     async def take(self, piece: bytes) -> Outcome | None:
         """Pass on a piece (an empty one is the end); return the outcome if it is known, or after the last piece."""
+        # A handler that has ended reads no more pieces, so the wait for room in the queue also ends with the outcome.
         putting = asyncio.ensure_future(self._pieces.put(piece))
         either: set[asyncio.Future[Any]] = {putting, self.outcome}
         try:
@@ -176,8 +183,8 @@ class _Arriving:
         return piece
 
 
-async def _regular(upload: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield an upload in pieces of a suitable size for frames."""
+async def _in_pieces(upload: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield an upload in pieces of `PIECE_BYTES`. The last one may be shorter, but none is empty."""
     collected = bytearray()
     async for piece in upload:
         collected += piece

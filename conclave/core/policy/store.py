@@ -1,6 +1,8 @@
 """The policies of a namespace, by their names in lower case.
 
-A document is stored with its parsed rules. Each process parses the documents of releases that did not store them.
+A policy's *document* is its text in HCL or JSON. It is stored together with its parsed rules. Earlier releases stored only
+the text, so each process parses their documents itself. A policy may expire, and then counts as missing.
+
 `root` has no document and cannot be changed. A new namespace gets `default` and `default-ceiling`, which can be changed, but
 not deleted.
 """
@@ -97,7 +99,11 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
 
     @cached_property
     def weight(self) -> int:
-        """The work of its first use, in rules. Each `+` and each template counts as one more."""
+        """An estimate of the work to load this policy for a token, as a number of rules.
+
+        Each wildcard `+` and each identity template in a path counts as one more rule. A long document counts at least by
+        its length (`RULE_CHARACTERS`).
+        """
         paths = "\n".join([rule.path for rule in self.parsed.rules])
         return max(len(self.parsed.rules) + paths.count("+") + paths.count("{{"), len(self.text) // RULE_CHARACTERS)
 
@@ -114,7 +120,8 @@ class PolicyStore:
 
     @classmethod
     def of(cls, view: StateView, *, with_expired: bool = False) -> PolicyStore:
-        """Return the valid policies of a view's namespace. Their expiries include the steps of the clock."""
+        """Return the policies of a view's namespace; expired ones count as missing, unless `with_expired` is set."""
+        # At the time 0, no policy has expired yet.
         return cls(view, 0 if with_expired else view.now_ns)
 
     def create_defaults(self, now_ns: int) -> None:
@@ -127,13 +134,16 @@ class PolicyStore:
         return self._find(_clean(name))
 
     def _find(self, name: str) -> StoredPolicy | None:
-        if name == ROOT:
+        if name == ROOT:  # It exists only in the root namespace, whose id is empty.
             return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
         if stored is None or not stored.expires_ns:
             return stored
+        # A *step* is a recorded jump forward of the wall clock, as after a pause of all nodes (`core/state/clock.py`). Steps
+        # since the expiry was set bring it forward, so the caller gets a copy of the record with the corrected expiry.
         end_ns = after_steps(self._view, stored.expires_ns, stored.granted_ns)
-        current: StoredPolicy = stored.__dict__.get("current", stored)  # Each new copy would be parsed again.
+        # `recall` returns a cached record. The copy is kept on that record, because each new copy would be parsed again.
+        current: StoredPolicy = stored.__dict__.get("current", stored)
         if current.expires_ns != end_ns:
             current = stored.__dict__["current"] = structs.replace(stored, expires_ns=end_ns)
         return current if self._now_ns < end_ns else None
@@ -150,7 +160,8 @@ class PolicyStore:
         return ROOT_POLICY if stored.name == ROOT else stored.parsed
 
     def _of_token(self, name: str) -> StoredPolicy | None:
-        """Return the policy with exactly this name, because another spelling might bypass a restriction."""
+        # A token's policy must have exactly this name. If "Admin" found "admin", a token might bypass a restriction that
+        # compares names.
         return self._find(name) if name == _clean(name) else None
 
     def load_all(self, names: Iterable[str]) -> list[Policy]:
@@ -190,7 +201,7 @@ class PolicyStore:
             cas: the version to replace, negative if there must be none; None to skip this check.
             cas_required: whether later writes need `cas`; None keeps the current setting.
             expires_ns: its expiry; 0: none.
-            ahead_ns: `now_ns` minus the wall clock.
+            ahead_ns: the cluster's time `now_ns` minus the wall clock. `modified_ns` is a date of the wall clock.
 
         Raises:
             InvalidRequest: the name or document is invalid, or there is another version.
@@ -206,7 +217,7 @@ class PolicyStore:
             raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
         expires_ns = min(expires_ns, EXPIRES_NS_MAX)
         document = read_document(text) if isinstance(text, str) else text
-        before = self.read(name) or StoredPolicy(name, "", 0, 0)
+        before = self.read(name) or StoredPolicy(name, "", 0, 0)  # A missing policy has version 0.
         is_required = before.cas_required if cas_required is None else cas_required
         if cas is None and is_required:
             raise InvalidRequest("check-and-set parameter required for this call")
@@ -220,7 +231,7 @@ class PolicyStore:
             is_required,
             expires_ns,
             document.packed_rules,
-            expires_ns and now_ns,
+            expires_ns and now_ns,  # `granted_ns`; 0 without an expiry
         )
         parsed = policy_of(name, document.text, document.rules, expires_ns)
         written.__dict__["parsed"] = parsed  # the property would parse it again

@@ -1,7 +1,8 @@
 """The read set of a prepared write: everything that its handler has read.
 
-They are collected on the committed state. If they still hold on the leader's newest state, the handler would have done
-the same there. Source: Kung and Robinson, "On optimistic methods for concurrency control", 1981.
+A standby or a worker runs the handler on its committed state, and `WatchedOverlay` collects the reads. The leader repeats
+them on its newest state (`ReadSetCheck`). If each has the same result, the handler would have done the same there.
+Source: Kung and Robinson, "On optimistic methods for concurrency control", 1981.
 
 A read set holds no values. For a record, it has the *tag*: the end of the ciphertext, which differs after each write. An
 *occupancy* is the answer to whether a directory has any records. A *marker* is the record that says that a directory exists.
@@ -26,16 +27,20 @@ AREAS_MAX: Final = 4096
 class ReadSet(Struct, array_like=True, gc=False):
     """The reads of one transaction, with their results."""
 
-    index: int  # of the state
+    index: int  # the applied index of the state that was read
     tags: dict[bytes, bytes | None] = {}  # by storage key; None: there was no record
-    listings: list[tuple[bytes, bytes, int | None, list[bytes]]] = []  # see `Overlay.keys`
-    occupancies: list[tuple[bytes, list[bytes], bool]] = []  # see `Overlay.has_records`
+    listings: list[tuple[bytes, bytes, int | None, list[bytes]]] = []  # prefix, start, limit, and the keys found
+    occupancies: list[tuple[bytes, list[bytes], bool]] = []  # prefix, the keys to ignore, and whether it had others
     markers: list[bytes] = []  # these must still exist; see `WatchedOverlay.has_marker`
     areas: set[bytes] = set()  # read through a cache, so that any change counts
 
 
 class WatchedOverlay(Underlying):
-    """The committed state, for a transaction that writes. Its reads are recorded, instead of seeing proposals."""
+    """The committed state, for a transaction that writes.
+
+    Such a transaction reads with `uncommitted=True`, to see the leader's proposals. This process does not have those, so it
+    serves the read from the committed state, and records it for the leader to check.
+    """
 
     has_read_set = True
 
@@ -62,7 +67,7 @@ class WatchedOverlay(Underlying):
 
     @override
     def last_key(self, prefix: bytes, *, uncommitted: bool) -> bytes | None:
-        raise NeedsLeader
+        raise NeedsLeader  # A read set cannot record this kind of read.
 
     @override
     def has_records(self, prefix: bytes, *, uncommitted: bool, without: Collection[bytes] = ()) -> bool:
@@ -72,9 +77,10 @@ class WatchedOverlay(Underlying):
 
     @override
     def has_marker(self, key: bytes) -> bool:
-        """The caller puts a missing marker, which is right even if another write has put it meanwhile.
+        """Tell whether a marker exists, and record the read only if it does.
 
-        So the first writes to a new directory do not conflict.
+        The caller puts a missing marker, which is right even if another write has put it meanwhile. So the first writes to
+        a new directory do not conflict.
         """
         is_there = self._overlay.get(key, uncommitted=False) is not None
         if is_there:
@@ -83,7 +89,7 @@ class WatchedOverlay(Underlying):
 
     @override
     def proposes_under(self, prefix: bytes) -> bool:
-        """Caches call this before they serve a writing transaction."""
+        """Record an area. A cache calls this before it serves a writing transaction from that area."""
         self.read_set.areas.add(prefix)
         return False
 
@@ -102,13 +108,14 @@ class ReadSetCheck:
         self._unsubscribe: list[Callable[[], None]] = []
 
     def holds(self, read_set: ReadSet, batch: Transaction) -> bool:
-        """Tell whether every read would have the same result now, after the changes of `batch`."""
+        """Tell whether every read would have the same result now, after the changes that `batch` has collected so far."""
         overlay = self._overlay
         changed = batch.changed_prefixes
         # The whole state was replaced after the preparation, as by a restore.
         if read_set.index < overlay.swapped_at:
             return False
-        # An area is followed from its first check on. With all at once, a new leader refuses one write, not one for each.
+        # The leader follows an area only from its first check on, and assumes then that it has just changed. `max` starts
+        # that for all areas of the read set at once. So a new leader refuses one write, instead of one for each area.
         if max(map(self._last_change, read_set.areas), default=0) > read_set.index:
             return False
         if any(area in changed or overlay.proposes_under(area) for area in read_set.areas):
@@ -127,6 +134,7 @@ class ReadSetCheck:
         self._changed_at.clear()
 
     def _last_change(self, area: bytes) -> int:
+        # The first call for an area also subscribes to its changes.
         if area not in self._changed_at:
             if len(self._changed_at) >= AREAS_MAX:
                 self.forget()

@@ -1,4 +1,12 @@
-"""The operations of the azure engine."""
+"""The operations of the azure engine: its configuration, its roles, and the credentials that it leases.
+
+A credential is either a new application of Azure with its service principal (`applications.py`), or a new password of an
+application that stays (`passwords.py`). That application is a foreign one (`application_object_id`), or one that the engine
+has created for the role (`persist_app`).
+
+The *account* is the one with which the mount itself logs in to Azure. `ROOT_SECRET` writes and rotates its client secret, and
+`check_not_own` keeps roles from handing out passwords of its application.
+"""
 
 from typing import Annotated, Final, override
 
@@ -47,6 +55,7 @@ from conclave.sdk.engine.risks import Reviewed
 from conclave.sdk.formats import NANOSECONDS
 
 TARGET: Final = "azure"
+"""The name of the external system, which all leases of a mount share as their target."""
 PASSWORD_SECONDS: Final = 10 * 365 * 86_400
 """The lifetime of a password in Azure without `explicit_max_ttl`, as in Vault; its lease removes it earlier."""
 REPORTED_ROLES: Final = roles_in("roles/", is_lower_case=True)
@@ -107,7 +116,7 @@ class Azure(Engine):
         ROOT_SECRET.save(ctx, body, is_disabled=account.disable_automated_rotation)
         if body.subscription_id is not None:
             ctx.storage.put("config", Config(check_guid(body.subscription_id, "subscription_id")))
-        _subscription(ctx)
+        _subscription(ctx)  # This raises if neither the configuration nor the node's environment has one.
         return Response()
 
     @operation("config", read=True)
@@ -161,7 +170,7 @@ class Azure(Engine):
 
             def store(step: MountContext) -> Response:
                 step.storage.put(ROLES.path(name), role)
-                if before.application and not role.application:
+                if before.application and not role.application:  # The role gives up its own application.
                     step.schedule(APPLICATIONS + before.application, step.now_ns, is_cleanup=True)
                 return Response()
 
@@ -199,7 +208,12 @@ class Azure(Engine):
         ctx.note_use(REPORTED_ROLES, name)
         azure = _session(ctx)
         expires_ns = ctx.wall_ns + (role.explicit_max_ttl or PASSWORD_SECONDS) * NANOSECONDS
-        held = Credential(name.lower(), f"vault-{new_uuid(ctx.random)}", bool(role.application_object_id), expires_ns)
+        held = Credential(
+            role=name.lower(),
+            name=f"vault-{new_uuid(ctx.random)}",
+            is_password=bool(role.application_object_id),  # A role with `persist_app` has this id, too.
+            expires_ns=expires_ns,
+        )
         lease = await ctx.begin_lease(held, ttl_seconds=role.ttl, max_ttl_seconds=role.lease_max_ttl, target=TARGET)
         if held.is_password:
             client_id = role.application_id
@@ -212,8 +226,12 @@ class Azure(Engine):
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         held = lease.read(Credential)
+        # Azure takes a while to show a change everywhere. A wait for that must not stop the mount's other jobs.
         with retried_alone():
-            await (passwords.revoke if held.is_password else applications.revoke)(_session(ctx), held.name)
+            if held.is_password:
+                await passwords.revoke(_session(ctx), held.name)
+            else:
+                await applications.revoke(_session(ctx), held.name)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -225,8 +243,10 @@ class Azure(Engine):
         check_not_own(ctx, role)
         max_ttl = role.lease_max_ttl or ctx.mount.max_lease_ttl_seconds
         if held.expires_ns:
+            # The password expires at a date of the wall clock, so the start of the lease is converted to a date, too.
             issued_ns = ctx.date_of(lease.issued_ns, lease.arrived_ns)
-            max_ttl = min(max_ttl, max(1, (held.expires_ns - issued_ns) // NANOSECONDS))
+            password_seconds = (held.expires_ns - issued_ns) // NANOSECONDS
+            max_ttl = min(max_ttl, max(1, password_seconds))
         return ctx.renewed(lease, ttl_seconds=role.ttl, max_ttl_seconds=max_ttl)
 
     @override

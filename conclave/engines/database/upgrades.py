@@ -1,4 +1,10 @@
-"""Finds the stored connections and roles that this version rejects or reads differently than an earlier release."""
+"""Finds the stored connections and roles that this version rejects or reads differently than an earlier release.
+
+The engine declares `CHECKED` for the reports (`sdk/engine/reports.py`). They list two kinds of roles:
+
+* dynamic roles whose statements have a placeholder without a value (`unfilled.py`);
+* static roles for the user with which their own connection logs in.
+"""
 
 from typing import Final
 
@@ -10,17 +16,18 @@ from conclave.sdk.engine.reports import Checked, roles_in
 from conclave.sdk.root_credentials.own_account import OWN_ACCOUNT
 
 
-def _with_connection(storage: Storage, role: StaticRole) -> tuple[object, ...]:
+def _with_connection(storage: Storage, role: StaticRole) -> tuple[StaticRole, Connection | None]:
     return role, storage.get(f"config/{role.db_name}", Connection)
 
 
-def _check_user(role: StaticRole, connection: Connection | None) -> None:
-    if connection and has_same_user(role, connection, connection):
+def _check_user(gathered: tuple[StaticRole, Connection | None]) -> None:
+    role, connection = gathered
+    if connection and has_same_user(role, used=connection, connection=connection):
         raise InvalidRequest(f"{OWN_ACCOUNT}; a MySQL role for the same name at another host still rotates")
 
 
 _STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
 CHECKED: Final = (
-    Checked(roles_in("role/", area="roles/"), Role, check_role),
-    Checked(_STATIC_ROLES, StaticRole, lambda found: _check_user(*found), gather=_with_connection),
+    Checked(roles_in("role/", area="roles/"), Role, check=check_role),
+    Checked(_STATIC_ROLES, StaticRole, check=_check_user, gather=_with_connection),
 )

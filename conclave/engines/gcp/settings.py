@@ -1,4 +1,8 @@
-"""The configuration of the gcp engine: credentials, endpoints, and the lifetimes of keys and impersonated tokens."""
+"""The configuration of the gcp engine: credentials, endpoints, and the lifetimes of keys and impersonated tokens.
+
+Only the lifetimes and the switch for rotation are stored here. The mount's *access* to Google, which is its credentials and
+endpoints, has a record of its own (`providers/google/mounts.py`).
+"""
 
 from typing import Annotated
 
@@ -40,7 +44,7 @@ class WriteConfig(AccessFields):
 
 
 def config_of(ctx: Context) -> Config:
-    """Return the configuration of a mount, which need not be written."""
+    """Return the configuration of a mount; the defaults if none was written."""
     return ctx.storage.get("config", Config) or Config()
 
 
@@ -50,7 +54,8 @@ class ConfigOperations(GoogleMount):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Set or change the credentials for Google's APIs, and the lifetimes of secrets."""
-        store_access = await access_change(ctx, body, sorted({"iamcredentials", "oauth2", *SERVICES}))
+        services = sorted({"iamcredentials", "oauth2", *SERVICES})  # those that `custom_endpoint` may name
+        store_access = await access_change(ctx, body, services)
 
         def write(step: MountContext) -> Response:
             step.storage.put("config", overwritten(config_of(step), body))
@@ -63,4 +68,5 @@ class ConfigOperations(GoogleMount):
         """Return the configuration, without the credentials."""
         config = or_not_found(ctx.storage.get("config", Config))
         shared = described_access(ctx, is_rotation_disabled=config.disable_automated_rotation)
+        # `service_account_email` belongs to workload identity federation, which is not supported, so it is always empty.
         return Response({"ttl": config.ttl, "max_ttl": config.max_ttl, "service_account_email": ""} | shared)

@@ -1,4 +1,12 @@
-"""The operations of the ldap engine."""
+"""The ldap engine: it combines the operations of its parts, and passes each lease and task to the part that owns it.
+
+* A *static role* rotates the password of an existing account (`static_roles.py`).
+* A *dynamic role* creates entries for each lease, and deletes them at its end (`dynamic_roles.py`).
+* A *library* lends existing accounts to one client at a time. Each *loan* has a lease (`library.py`).
+
+`ROOT_ROTATION` rotates the password of the engine's own account. `Engine` in `sdk/engine/base.py` explains the class
+attributes.
+"""
 
 from typing import override
 
@@ -60,11 +68,11 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
         compared_bind(Config, "upndomain"),
         Compared(
             Loss.STATIC_CREDENTIALS,
-            "account/",
-            Account,
+            path="account/",
+            record_type=Account,
             # The revocation of a dropped loan changes the password, too.
-            lambda account: (account.password, account.next_password, account.loan),
-            lambda _, account: f"{account.owner} ({account.username})",
+            values=lambda account: (account.password, account.next_password, account.loan),
+            name=lambda _, account: f"{account.owner} ({account.username})",
             rotated=ROTATED_ACCOUNT,
         ),
     )
@@ -79,7 +87,9 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
 
     @override
     def check_account(self, ctx: Context, config: Config) -> None:
-        if config.account != ROOT_ROTATION.login(ctx)[0]:
+        # `config` is about to be written. If it names another account, no static role or library may manage that one.
+        stored_account, _ = ROOT_ROTATION.login(ctx)
+        if config.account != stored_account:
             check_not_own(config, find(ctx.storage, config.bind_name), find(ctx.storage, config.binddn))
 
     @override
@@ -92,6 +102,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
 
     @override
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        # A claim tells which lease has added an entry or value (`ownership.py`). It is only needed for a short time.
         claim = storage.get(path, Claim)
         if claim is not None and claim.issued_ns + CLAIM_SECONDS * NANOSECONDS <= now_ns:
             storage.delete(path)

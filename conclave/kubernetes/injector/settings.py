@@ -1,4 +1,8 @@
-"""The injector's settings, checked before it starts."""
+"""The settings of the injector, the webhook that adds agents to pods. They are checked before it starts.
+
+They come from the flags of `conclave injector` (`cli/commands/injector.py`). Some flags configure the webhook itself. The
+others set the *defaults* of annotations, which apply to a pod that lacks the annotation.
+"""
 
 import base64
 import contextlib
@@ -48,26 +52,28 @@ class Settings(Struct, frozen=True, rename="kebab"):
 
 
 def read_settings(flags: Mapping[str, str], defaults: Mapping[str, str]) -> Settings:
-    """Return the settings for these strings.
+    """Return the settings from the texts of the webhook's flags and of the annotations' defaults, each by its name.
 
     Raises:
-        CannotStart: one is missing or invalid.
+        CannotStart: a setting is missing or invalid.
     """
     try:
         settings = msgspec.convert({**flags, "defaults": defaults}, Settings, strict=False)
         if problem := _problem(settings):
             raise CannotStart(problem)
-        # A bad default would reject every pod, so it is tried on one now.
-        patch_for(_SAMPLE_SPEC, Annotations({PREFIX + name: "sample" for name in _SAMPLE_ANNOTATIONS}, defaults), "")
+        # A bad default would reject every pod, so the defaults are tried on a sample pod now.
+        sample = Annotations({PREFIX + name: "sample" for name in _SAMPLE_ANNOTATIONS}, defaults)
+        patch_for(_SAMPLE_SPEC, sample, authority_pem="")
         return structs.replace(settings, vault_cacert_bytes=_authority(settings.vault_cacert_bytes))
     except InvalidPod as error:
         raise CannotStart(f"the default of {error}") from error
     except (msgspec.ValidationError, TextError) as error:
+        # msgspec ends its message with " - at `$.log-level`". The operator knows that field as a flag: " for -log-level".
         raise CannotStart(re.sub(r" - at `\$\.(.*)`", r" for -\1", str(error))) from error
 
 
 def _problem(settings: Settings) -> str:
-    if not settings.defaults.get("service"):
+    if not settings.defaults.get("service"):  # This is the annotation whose default -vault-address sets.
         return "-vault-address is required"
     if bool(settings.tls_auto) == bool(settings.tls_cert_file):
         return "give either -tls-cert-file and -tls-key-file, or -tls-auto"
@@ -77,12 +83,14 @@ def _problem(settings: Settings) -> str:
         return "-use-leader-elector needs the variable NAMESPACE"
     if not re.fullmatch(r"|/[\w./-]*", settings.telemetry_path):
         return "-telemetry-path must be a path such as /metrics"
-    if not (found := re.fullmatch(r"\S*:([0-9]{1,5})", settings.listen)) or int(found[1]) > 65535:
+    address = re.fullmatch(r"\S*:(?P<port>[0-9]{1,5})", settings.listen)
+    if address is None or int(address["port"]) > 65535:
         return "-listen must be host:port or :port"
     return ""
 
 
 def _authority(text: str) -> str:
+    # Returns the CA certificates as PEM. The flag has PEM, plain or in base64; a text that does not decode is plain.
     content = text.encode(errors="replace")
     with contextlib.suppress(ValueError):
         content = base64.b64decode(one_word(text), validate=True)

@@ -1,4 +1,9 @@
-"""`config/identity`: the name and the metadata of the alias that a login gets."""
+"""`config/identity`: the name and the metadata of the alias that a login gets.
+
+An *alias* links an account at an auth mount to an entity, so logins with the same alias name share one entity. Vault has
+settings for two auth types, `iam` and `ec2`. Conclave supports only `iam`; the settings for `ec2` are checked and stored, but
+have no effect.
+"""
 
 from typing import Annotated, Final
 
@@ -22,8 +27,10 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import overwritten
 
 IDENTITY: Final = "config/identity"
-_USUAL: Final = ("account_id", "auth_type")
+_USUAL: Final = ("account_id", "auth_type")  # the metadata by default, for which a client can also write "default"
+# A write accepts these names, but a login never has a value for them.
 _INFERRED: Final = ("inferred_aws_region", "inferred_entity_id", "inferred_entity_type", "inferred_hostname")
+# The valid values of each setting.
 _ALIASES: Final = {
     "iam_alias": ("role_id", "unique_id", "full_arn", "canonical_arn"),
     "ec2_alias": ("role_id", "instance_id", "image_id"),
@@ -94,14 +101,15 @@ class AliasOperations(Engine):
     @operation(IDENTITY, update=WriteIdentity)
     def write_identity(self, ctx: Context, body: WriteIdentity) -> Response:
         """Change the names and the metadata of aliases."""
-        # As in Vault, null empties a list. Terraform sends that for one that is not set.
+        # As in Vault, null empties a list; Terraform sends null for a list that is not set. `body` has None both for null
+        # and for an omitted field, so only the raw parameters tell them apart.
         given = ctx.request.parameters()
-        sent = structs.replace(body, **{name: [] for name in _METADATA if given.get(name, "") is None})
+        emptied: dict[str, list[str]] = {name: [] for name in _METADATA if name in given and given[name] is None}
+        sent = structs.replace(body, **emptied)
         identity = changed_identity(stored_identity(ctx.storage), sent)
-        for name in (
-            "ec2_alias",
-            "ec2_metadata",
-        ):  # Not marked as ignored: clients send their defaults, which are not empty.
+        # These fields are not marked as ignored, because clients send their defaults, which are not empty. So only a value
+        # other than the default gets a warning.
+        for name in ("ec2_alias", "ec2_metadata"):
             if getattr(sent, name) and getattr(identity, name) != getattr(Identity(), name):
                 ctx.advise(f"'{name}' has no effect: Conclave has no auth type ec2")
         ctx.storage.put(IDENTITY, identity)

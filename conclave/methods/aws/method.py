@@ -1,4 +1,9 @@
-"""The operations of the aws auth method."""
+"""The operations of the aws auth method: roles, logins and renewals.
+
+A client signs a GetCallerIdentity request with its AWS credentials. The method sends that request to STS, which names the
+signer, the *caller*. The login succeeds if the role is *bound* to the caller: the role lists its ARN, or its unique id
+(`roles.py`). Only Vault's auth type `iam` is supported; the paths of the type `ec2` always fail.
+"""
 
 from typing import override
 
@@ -64,6 +69,8 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
     @operation("role/{name}", update=WriteRole)
     async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
         """Create or change a role. With `resolve_aws_unique_ids`, this looks up the ARNs in IAM."""
+        # Other requests may change the role during the lookup in IAM. So the step builds the role again from the newest
+        # record, and fails if that role needs the ids of other ARNs than those that were looked up.
         new_id = new_uuid(ctx.random)
         arns = changed(ctx.storage.get(role_path(name), Role), body, new_id).unresolved_arns
         ids = await unique_ids(ctx, arns)
@@ -110,6 +117,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
             raise InvalidRequest(f'IAM Principal "{caller.arn}" does not belong to the role "{name}"')
 
         def confirm(storage: Storage) -> None:
+            # The configuration or the role may have changed while this login waited for AWS.
             check_current(config.for_logins(), stored_config(storage).for_logins())
             check_unchanged(storage, role_path(name), role)
 
@@ -128,7 +136,10 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:
-        return decode_fields(IamLogin, ctx.request)[0].role.lower() if path == "login" else ""
+        if path != "login":
+            return ""
+        body, _ = decode_fields(IamLogin, ctx.request)
+        return body.role.lower()
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check that the role still accepts the token's signer, and return its current token parameters."""

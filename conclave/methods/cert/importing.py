@@ -1,4 +1,8 @@
-"""The configuration, CRLs and roles of a cert mount of Vault or OpenBao. Roles are stored with Go's field names."""
+"""Imports the configuration, the certificate revocation lists (CRLs) and the roles of a cert mount of Vault or OpenBao.
+
+The source stores roles below `cert/`, with Go's field names. Each object is imported in a `ctx.item` block. If the block
+fails, its writes are undone, the report names the object, and the import goes on after the block.
+"""
 
 import base64
 from typing import Final, override
@@ -22,6 +26,7 @@ from conclave.sdk.importing import (
 )
 from conclave.sdk.x509 import Certificate
 
+# The source's older names of the token parameters.
 _OLDER_FIELDS: Final = {
     "policies": "Policies",
     "ttl": "TTL",
@@ -43,7 +48,8 @@ class CertImporter(Importer):
         for name, record in ctx.source.records("crls/"):
             with ctx.item(f"crls/{name}", "cert_crls", record):
                 _import_list(ctx, name, record)
-            has_all_lists &= ctx.storage.exists(LISTS.path(name))
+            if not ctx.storage.exists(LISTS.path(name)):  # The block has failed.
+                has_all_lists = False
         for name, record in ctx.source.records("cert/"):
             with ctx.item(f"certs/{name}", "cert_roles", record):
                 if not has_all_lists:
@@ -55,7 +61,11 @@ class CertImporter(Importer):
 
     @override
     def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
-        """Bind renewals to the certificate. OpenBao stores it; Vault only has its key ids, also in the metadata."""
+        """Bind the renewals of an imported token to the certificate of its login.
+
+        OpenBao stores that certificate with the token. Vault stores only its key ids, which are also in the token's metadata.
+        The evidence `BY_KEY_IDS` tells a renewal to compare those.
+        """
         del ctx
         try:
             evidence = chains.identity(Certificate(base64.b64decode(login.internal_data["certificate"])))
@@ -78,9 +88,12 @@ def _config(record: Record) -> Config:
 
 def _import_list(ctx: ImportContext, name: str, record: Record) -> None:
     serials = [str(int(serial)) for serial in record.get("serials") or ()]
-    origin = record.child("cdp")
+    origin = record.child("cdp")  # the CRL distribution point, from which the list was fetched
     found = RevocationList(
-        f" {' '.join(serials)} ", origin.text("url"), 0, origin.time_ns("valid_until") // NANOSECONDS
+        serials=f" {' '.join(serials)} ",
+        url=origin.text("url"),
+        issued_seconds=0,
+        expires_seconds=origin.time_ns("valid_until") // NANOSECONDS,
     )
     ctx.storage.put(LISTS.path(name), found)
     schedule_refresh(ctx, LISTS.path(name), found)

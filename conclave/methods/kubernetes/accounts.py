@@ -1,6 +1,8 @@
 """The service account in a token's claims, and the review of a token by the cluster.
 
-Both kinds of tokens are supported: bound tokens, and tokens from secrets, which do not expire.
+A *review* is a TokenReview request, which asks Kubernetes' API server whether a token is valid. Both kinds of tokens are
+supported. A *bound* token has its account in the nested claim "kubernetes.io", and may be bound to an object such as a pod. A
+*legacy* token comes from a secret, has flat claims, and does not expire.
 
 Source: Kubernetes' page "Managing service accounts"; its API reference, TokenReview.
 """
@@ -43,8 +45,12 @@ def account_of(claims: Claims) -> Account:
         account = _part(bound, "serviceaccount")
         secret = _part(bound, "secret")
         return Account(_text(bound, "namespace"), _text(account, "name"), _text(account, "uid"), _text(secret, "name"))
-    names = ("namespace", "service-account.name", "service-account.uid", "secret.name")
-    return Account(*(_text(claims, _LEGACY + name) for name in names))
+    return Account(
+        namespace=_text(claims, _LEGACY + "namespace"),
+        name=_text(claims, _LEGACY + "service-account.name"),
+        uid=_text(claims, _LEGACY + "service-account.uid"),
+        secret_name=_text(claims, _LEGACY + "secret.name"),
+    )
 
 
 def _part(claims: Claims, name: str) -> Claims:
@@ -74,7 +80,10 @@ class _Review(Struct, frozen=True):
 
 
 class Verdict(Enum):
-    """The result of a review. The cluster checks the signature and the audience before the expiry."""
+    """The result of a review.
+
+    The cluster checks the signature and the audience before the expiry, so an `EXPIRED` token has passed those checks.
+    """
 
     VALID = auto()
     EXPIRED = auto()
@@ -95,26 +104,31 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
         Unavailable: it cannot be reached, or its response is invalid.
     """
     try:
-        heard = [audience] if audience else audiences(claims)
+        wanted_audiences = [audience] if audience else audiences(claims)
     except BadToken:
         raise PermissionDenied("permission denied") from None
-    spec: dict[str, Any] = {"token": token} | ({"audiences": heard} if heard else {})
+    spec: dict[str, Any] = {"token": token}
+    if wanted_audiences:
+        spec["audiences"] = wanted_audiences
     value = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec}
     reply = await server.call("POST", REVIEWS, value, is_idempotent=True)
     if not reply.is_success:
         raise rejected(reply, "the TokenReview request failed")
     status = reply.read(_Review).status
     account = account_of(claims)
-    is_same = (status.user.username, status.user.uid) == (account.username, account.uid)
-    if status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences)):
+    is_same_account = (status.user.username, status.user.uid) == (account.username, account.uid)
+    has_audience = not wanted_audiences or not set(wanted_audiences).isdisjoint(status.audiences)
+    if status.authenticated and is_same_account and has_audience:
         return Verdict.VALID
     return Verdict.EXPIRED if "token has expired" in status.error.lower() else Verdict.INVALID
 
 
 async def still_exists(server: ApiServer, claims: Claims, now_seconds: float) -> bool:
-    """Do the rest of the review for an expired token: look up its account, and its pod if it has one.
+    """Tell whether the account of an expired token still exists, and its pod if it has one.
 
-    A token that is bound to another object fails. Errors are as for `ApiServer.metadata`.
+    A renewal accepts a token that has expired since the login. But the cluster's review stops at the expiry, so this does
+    the remaining checks. A token that is bound to a secret or a node instead of a pod fails. Errors are as for
+    `ApiServer.metadata`.
     """
     account = account_of(claims)
     bound = _part(claims, "kubernetes.io")
@@ -125,8 +139,10 @@ async def still_exists(server: ApiServer, claims: Claims, now_seconds: float) ->
         return False
     for kind, resource, name, uid in objects:
         found = await server.metadata(_path(account, resource, name), kind)
+        if found.uid != uid:  # Another object has taken the name.
+            return False
         deleted = found.deletion_timestamp
-        if found.uid != uid or (deleted and deleted.timestamp() + DELETION_LEEWAY_SECONDS < now_seconds):
+        if deleted and deleted.timestamp() + DELETION_LEEWAY_SECONDS < now_seconds:
             return False
     return True
 

@@ -19,11 +19,11 @@ from msgspec import Struct
 DEFAULT_SECONDS: Final = 8.0
 """The limit of a call that belongs to no request or job."""
 MARGIN_SECONDS: Final = 2.0
-"""Calls end this long before their request, at most by a fifth of its time, so that the client gets the cause."""
+"""Calls end this long before their request, so that the client gets the cause. A short request has a fifth of its time."""
 
 
 class Clock:
-    """The time of deadlines and of the pauses between calls. The contract test has one that skips the pauses."""
+    """The time of deadlines and of the pauses between calls. `testing/contract/` has a clock that skips the pauses."""
 
     def now(self) -> float:
         """Return monotonic seconds."""
@@ -40,7 +40,8 @@ clock: ContextVar[Clock] = ContextVar("clock", default=Clock())  # noqa: B039  #
 class _Deadline(Struct):
     ends_at: float
     confirm: Callable[[], Awaitable[None]] | None
-    is_open: bool = True  # A task that outlives its request still has the request's context.
+    # False after its block has ended. A task that outlives its request still sees this deadline, and must ignore it.
+    is_open: bool = True
 
 
 _current: ContextVar[_Deadline | None] = ContextVar("deadline", default=None)
@@ -61,7 +62,11 @@ def has_deadline() -> bool:
 def within(seconds: float) -> Iterator[None]:
     """Give the enclosed calls at most this time together, for example to leave some for a second address."""
     outer = _open_deadline()
-    with _entered(min(seconds, seconds_left()), outer.confirm) if outer else _entered(seconds, None):
+    confirm = None
+    if outer is not None:
+        seconds = min(seconds, seconds_left())
+        confirm = outer.confirm
+    with _entered(seconds, confirm):
         yield
 
 
@@ -69,8 +74,11 @@ def within(seconds: float) -> Iterator[None]:
 async def time_limit(seconds: float, confirm: Callable[[], Awaitable[None]] | None = None) -> AsyncIterator[None]:
     """Run a request or job with its own deadline; for the server.
 
+    With 90 seconds, calls must end after 88, which leaves the handler time to report why. If it is still running after 89,
+    it is cancelled, and `TimeoutError` is raised.
+
     Args:
-        seconds: after this, the enclosed code is cancelled, and `TimeoutError` is raised.
+        seconds: the whole time of the request or job.
         confirm: awaited before each call; raises `Unavailable` if another node may have taken over the work.
     """
     margin = min(MARGIN_SECONDS, seconds / 5)

@@ -11,7 +11,11 @@
         def credentials(self, ctx: MountContext, name: str) -> Response:
             ctx.note_use(ROLES, name)
 
-The core stores the times of use, deletes them with their records, and applies the policies. Facts never contain a value.
+There are four kinds of declarations: `Stored` for secrets and roles, `Certificates`, and `Checked` and `CheckedSchedule` for
+records that a new release may reject.
+
+The core stores when each object was last used, deletes that time with the object's record, and applies the client's policies
+to a report. `Facts` never contain a secret's value.
 A login needs no `note_use` if it sets `Login.role`. `engines/kv/reports.py` is an example for secrets.
 """
 
@@ -51,8 +55,10 @@ class Stored(Struct, frozen=True):
     """Secrets or roles, with one record each. The logins of an auth method count as uses of its first `Stored`.
 
     Attributes:
-        directories: those with the records, under the objects' names. An object may move to a later one.
-        disclosures: all operations that show names or metadata. A report shows a token no other objects than they do.
+        directories: of the mount's storage. An object's record is in one of them, under the object's name. It may move to a
+            directory that comes later in this tuple.
+        disclosures: all operations that show names or metadata. A report shows an object only to a token that could see it
+            through one of them.
         area: the part of an object's path in a report between the mount and the name: "roles/".
         is_lower_case: whether names are stored in lower case, however requests spell them.
         describe: returns the facts in a record of the last directory. Without it, the core notes when a record is created.
@@ -70,7 +76,7 @@ class Expiring(Struct, frozen=True):
     """A certificate in a report.
 
     Attributes:
-        position: orders the certificates of one declaration.
+        position: the key by which `Certificates.find` sorts, and from which it can continue.
         id: the end of its path.
     """
 
@@ -87,7 +93,8 @@ class Certificates(Struct, frozen=True):
         area: the part of a certificate's path between the mount and its id: "cert/".
         listings: paths below the mount. A token sees the certificates if it may list one of them.
         find: gets the storage, the first position, the current time, and the latest expiry. It yields the certificates in
-            the order of their positions, and None after any other short piece of work.
+            the order of their positions. After a short piece of work without a result, it yields None, so that the report
+            can pause.
     """
 
     area: str
@@ -99,9 +106,11 @@ class Checked(Struct, frozen=True):
     """Records that an earlier release accepted, and that this version may reject or read differently.
 
     Attributes:
-        objects: where they are, and who may see them. Of the checks of one area, the last that applies runs.
-        check: gets a record, in a thread, and raises `InvalidRequest` with the reason. It is logged: include no secret.
-        until: for records that are still valid. They are checked only until every member has this feature.
+        objects: where they are, and who may see them. If several checks have the same `Stored.area`, only the last one that
+            applies is run.
+        check: gets a record, in a thread, and raises `InvalidRequest` with the reason. The reason is logged, so it must
+            contain no secret.
+        until: set it for records that are still valid. They are then checked only until every member has this feature.
         gather: gets the storage and a record, and returns what `check` gets instead, if that needs other records.
     """
 

@@ -1,4 +1,9 @@
-"""Where a route of `sys/` works. `core/routing/places.py` looks that up for a request."""
+"""The flags with which a route of `sys/` declares where and when it is served.
+
+Most routes work only in the root namespace of a healthy cluster. Others must also work in namespaces, on a DR secondary, or
+while an operator repairs a node. `core/routing/places.py` looks the flags up for a request, and `fault_of` rejects a
+declaration whose flags do not fit together.
+"""
 
 from enum import Flag, auto
 from typing import Final
@@ -24,15 +29,16 @@ class Works(Flag):
     IN_LOCKED_NAMESPACES = auto()
     """In a namespace that is locked, unless an ancestor is locked, too."""
     IN_DELETED_NAMESPACES = auto()
-    """In a namespace that is being deleted, for the leases that delay that."""
+    """In a namespace that is being deleted, for the routes about the leases that delay the deletion."""
     IN_SEALED_NAMESPACES = auto()
-    """In a sealed namespace, with a token from above, for the new shares whose response was lost."""
+    """In a sealed namespace, with a token from a namespace above. A client fetches new key shares there if the response of a
+    rekeying was lost."""
     BY_REDIRECT = auto()
     """A local operation that means the same on every node, so that a node without a quorum may redirect it."""
     WITHOUT_AUDIT = auto()
     """Without audit records, because monitors poll it."""
     WITHOUT_CHECKPOINT = auto()
-    """Its audit records cause no checkpoint of the chain, because it verifies that chain."""
+    """Its audit records cause no checkpoint of the audit log's hash chain, because the route verifies that chain."""
     OPEN_FOR_REKEY = auto()
     """Without a token, if the configuration allows that for rekeying."""
     OPEN_FOR_ROOT = auto()
@@ -40,7 +46,7 @@ class Works(Flag):
     OPEN_ON_SECONDARY = auto()
     """Without a token on a secondary, where nobody can log in, unless the listener closes it."""
     IGNORING_HEADER = auto()
-    """Whatever namespace the header names, because `status` reads it."""
+    """The request's namespace header is ignored, because commands such as `status` read the route from any namespace."""
     REJECTING_HEADER = auto()
     """A header that names a namespace is rejected at once, in OpenBao's words for paths about nodes."""
 
@@ -54,7 +60,8 @@ BY_PATH: Final = (
     | Works.OPEN_ON_SECONDARY
     | Works.IGNORING_HEADER
 )
-"""These are looked up by the path alone. So it has no placeholders, and all its operations must agree."""
+"""These flags are looked up by the path alone. So such a path has no placeholders, and all its operations must agree."""
+# Each key is valid only together with its value.
 _NEEDS: Final = {
     Works.IN_LOCKED_NAMESPACES: Works.IN_NAMESPACES,
     Works.IN_DELETED_NAMESPACES: Works.IN_NAMESPACES,
@@ -68,17 +75,23 @@ _FOR_NAMESPACES: Final = (
     | Works.IN_SEALED_NAMESPACES
     | Works.BY_REDIRECT
 )
-"""All other values are about a node or the cluster, which only the root namespace manages."""
+"""The only flags that a route with `IN_NAMESPACES` may have.
+
+All others are about a node or the cluster, which only the root namespace manages.
+"""
 
 
 def fault_of(works: Works, pattern: str, *, is_local: bool, authenticated: bool) -> str:
     """Return why an operation cannot work where it declares; empty if it can."""
     if works & BY_PATH and "{" in pattern:
         return f"a path with placeholders cannot have {works & BY_PATH}"
-    if Works.IN_NAMESPACES in works and works not in _FOR_NAMESPACES:
+    if Works.IN_NAMESPACES in works and works not in _FOR_NAMESPACES:  # For flags, `in` tests for a subset.
         return f"a route of namespaces cannot have {works & ~_FOR_NAMESPACES}"
     if Works.BY_REDIRECT in works and not is_local:
         return f"{Works.BY_REDIRECT} needs is_local=True"
     if Works.WITHOUT_AUDIT in works and authenticated:
         return f"{Works.WITHOUT_AUDIT} needs authenticated=False"
-    return next((f"{one} needs {other}" for one, other in _NEEDS.items() if one in works and other not in works), "")
+    for flag, needed in _NEEDS.items():
+        if flag in works and needed not in works:
+            return f"{flag} needs {needed}"
+    return ""

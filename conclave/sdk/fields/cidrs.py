@@ -1,7 +1,9 @@
 """Address ranges that restrict the use of a token, role or secret id. Pure; IPv4 and IPv6.
 
-The API returns the original text, so that programs see no change: `10.1.2.3/8` keeps its last bytes. A list is parsed once,
-into sorted ranges without overlaps, and searched by bisection.
+A range is stored as it was written, so that a program that reads it back sees no change: `10.1.2.3/8` does not become
+`10.0.0.0/8`. For checks, a list is parsed once, into sorted ranges without overlaps, and searched by bisection.
+
+A *mapped* address is an IPv4 address in the form of IPv6, such as `::ffff:10.0.0.1`. It counts as the IPv4 address.
 """
 
 import ipaddress
@@ -15,16 +17,16 @@ from conclave.sdk.errors import InvalidRequest
 
 type Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 type Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-type _Ranges = tuple[list[int], list[int]]  # first and last addresses, in order
+type _Ranges = tuple[list[int], list[int]]  # the first address of each range, and the last one of each; both ascending
 
 CIDRS_MAX: Final = 1024
 """Limit of ranges per list: more than the largest published address lists of cloud services."""
 _MAPPED_PREFIX_LENGTH: Final = 96
-"""The start of the IPv4 address in `::ffff:10.0.0.0/104`."""
+"""The bits before the IPv4 part of a mapped address: `::ffff:10.0.0.0/104` is `10.0.0.0/8`."""
 
 
 def normal_address(text: str) -> str:
-    """Return an address in its shortest form, and a mapped IPv4 address as that; any other text only in lower case."""
+    """Return an address in its shortest form, a mapped one as IPv4. A text that is no address is only put in lower case."""
     try:
         address = ipaddress.ip_address(clean_value(text))
     except ValueError:
@@ -85,7 +87,7 @@ def are_within(inner: Sequence[str], outer: Sequence[str]) -> bool:
 
 def _includes(ranges: _Ranges, first: int, last: int) -> bool:
     firsts, lasts = ranges
-    place = bisect_right(firsts, first) - 1
+    place = bisect_right(firsts, first) - 1  # the last range that starts at or before `first`
     return place >= 0 and last <= lasts[place]
 
 
@@ -104,7 +106,8 @@ def _ranges(cidrs: tuple[str, ...]) -> dict[int, _Ranges]:
     return merged
 
 
-_RANGES: Final = Memo(_ranges, lambda cidrs, _: 700 + 170 * len(cidrs))
+# `_RANGES[cidrs]` is the cached result of `_ranges`. Its size is an estimate in bytes, for the cache budget.
+_RANGES: Final = Memo(_ranges, size_of=lambda cidrs, _: 700 + 170 * len(cidrs))
 
 
 def _interface(text: str) -> Interface:

@@ -1,6 +1,8 @@
 """Fills the identity templates of a role for one request, within a budget.
 
-A short role can name a long value many times. So templates are counted before they are filled, and their values afterwards.
+A template such as `{{identity.entity.name}}` stands for a value of the client's entity. A short role can name a long value
+many times, and so make each request expensive. So the templates are counted before they are filled, and the characters of
+the results afterwards.
 """
 
 from typing import Final
@@ -15,7 +17,7 @@ FILLED_CHARACTERS_MAX: Final = 128 << 10
 
 
 class RoleTemplates:
-    """The templates in one field of a role, named `field` in messages."""
+    """The budget for one field of a role, named `field` in messages. All calls of `fill` count towards it."""
 
     def __init__(self, ctx: MountContext, field: str) -> None:
         self._ctx = ctx
@@ -23,10 +25,10 @@ class RoleTemplates:
         self._templates = self._characters = 0
 
     def fill(self, text: str, forbidden: str = "") -> str | None:
-        """Return the result of `MountContext.fill_identity`.
+        """Return a text with its templates filled by `MountContext.fill_identity`; None if one has no value.
 
         Raises:
-            InvalidRequest: as there, or the field's values so far exceed the budget.
+            InvalidRequest: a value contains one of the `forbidden` characters, or the field has exceeded its budget.
         """
         if "{{" not in text:
             return text

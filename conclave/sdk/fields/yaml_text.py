@@ -57,7 +57,9 @@ def _check_depth(value: Any) -> None:
 
 def _from_yaml(text: str) -> Any:
     try:
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)
+        loader_class = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # The C parser exists only with libyaml.
+        loader = loader_class(text)
+        # A second document is an error, so there is no need to read a third.
         documents = list(islice(_Builder(yaml, loader).documents(), 2))
     except (yaml.YAMLError, UnicodeError, LookupError, TypeError) as error:  # also a wrong tag, a list as a key
         is_deep = "nesting depth" in str(error)  # libyaml reads ahead, and has its own limit
@@ -86,6 +88,7 @@ class _Builder:
             return self._scalar(event)
         if depth > DEPTH_MAX:
             raise ValueError(_TOO_DEEP)
+        # A tag names a type, as in `!!int`. None and "!" name no particular one.
         if event.tag not in (None, "!", _TAGS + "seq", _TAGS + "map"):
             raise ValueError(_NOT_YAML)
         members = []
@@ -93,14 +96,18 @@ class _Builder:
             members.append(self._value(inner, depth + 1))
         if isinstance(event, self._yaml.SequenceStartEvent):
             return members
-        mapping = dict(zip(members[::2], members[1::2], strict=True))
-        return {**mapping.pop("<<", {}), **mapping}  # a merge key
+        keys, values = members[::2], members[1::2]  # They alternate in the events of a mapping.
+        mapping = dict(zip(keys, values, strict=True))
+        # YAML's merge key "<<" has a mapping as its value, whose entries apply unless this mapping has their keys itself.
+        merged = mapping.pop("<<", {})
+        return {**merged, **mapping}
 
     def _scalar(self, event: Any) -> Any:
         if event.tag not in (None, "!", _TAGS + "str", *_TYPED):
             raise ValueError(_NOT_YAML)
         if len(event.value) > _TYPED_CHARACTERS_MAX:
             return event.value
+        # Without a tag, the loader derives the type from the text. Types that JSON lacks, such as dates, stay strings.
         tag = event.tag or self._loader.resolve(self._yaml.ScalarNode, event.value, event.implicit)
         if tag not in _TYPED:
             return event.value

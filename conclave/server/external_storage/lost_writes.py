@@ -1,4 +1,9 @@
-"""Accepts the loss of a store that has gone back in time. No node can check a token then, so the store's login counts."""
+"""Lets an operator accept that an external store has lost writes, as after the restore of a database backup.
+
+A node that notices the loss *marks* the store's *head*, the record that says where the log ends: it sets `lost_index` to the
+last lost entry (`cluster/external/history.py`). All nodes then stop, so none can check a token. This module therefore works
+on the store directly, and the store's credentials in the configuration are the operator's authorization.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -17,7 +22,10 @@ from conclave.storage.errors import StorageError
 
 
 def lost_index(paths: Sequence[Path], environment: Mapping[str, str], *, accepted_index: int = 0) -> int:
-    """Remove the store's mark if it is the accepted one. Return the last lost entry of the mark that is left, or 0."""
+    """Return the index in the store's mark; 0 without a mark. With `accepted_index`, first remove a mark with that index.
+
+    `paths` are the configuration files of a node.
+    """
     try:
         settings = load(paths, environment).config.storage
         if not isinstance(settings, ExternalStorage):
@@ -32,7 +40,9 @@ async def _lost_index(settings: ExternalStorage, accepted_index: int) -> int:
     stored = StoredLog(store, StoreTiming().call_seconds)
     try:
         head = await stored.head()
-        if head and await history.record_loss(stored, head, history.Position("", 0, None), accepted_index):
+        # This command has applied no entries. So `record_loss` can only remove a mark, never set one.
+        nothing_applied = history.Position(cluster_id="", index=0, term=None)
+        if head and await history.record_loss(stored, head, nothing_applied, accepted_index):
             head = await stored.head()
         return head.lost_index if head else 0
     finally:

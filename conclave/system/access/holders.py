@@ -1,4 +1,13 @@
-"""Every way to hold policies in a namespace. A login counts together with its entity and its groups, as its tokens do."""
+"""Every way to hold policies in a namespace, for the routes that tell who can do what.
+
+A token gets policies from its login, from its entity and from the entity's groups, and they apply together. A *holder* is one
+such combination. A person who can log in through userpass and through LDAP has two holders, each with the entity's groups.
+Groups and token roles are holders, too, and so are existing tokens that have other policies than a new login would get.
+
+A *login* here is a record that gives policies, such as a user or a role (`logins.py`). A *grant* gives a level of access to
+one object, and is loaded by name like a policy (`core/grants/`). A *source* says in words where a policy or grant comes from,
+such as "group ops". All records are read through a `Reader`, which hides those that the client may not read (`reader.py`).
+"""
 
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -40,9 +49,9 @@ class Holder(Struct, frozen=True, gc=False):
     entity: Entity | None = None
     groups: Sequence[GroupHead] = ()
     login: Login | None = None
-    accessors: Sequence[str] = ()  # of tokens that differ in nothing else
-    caveat: str = ""  # for `incomplete`, if this holder matters to the answer
-    withheld: frozenset[str] = frozenset()  # of a token: the grants of which only the approval applies
+    accessors: Sequence[str] = ()  # of the tokens for which it stands, if they differ in nothing else
+    caveat: str = ""  # a sentence for the response's field `incomplete`, if this holder matters to the response
+    withheld: frozenset[str] = frozenset()  # a token's grants that permit nothing, but whose approvals still bind it
 
     @property
     def policies(self) -> dict[str, list[str]]:
@@ -65,16 +74,26 @@ class Holder(Struct, frozen=True, gc=False):
         return self.entity is not None and self.entity.is_disabled
 
     def template_values(self) -> TemplateEntity | None:
-        """Return its entity, or the one that its first login will create."""
+        """Return the entity that fills its policies' templates: its own, or the one that its first login will create."""
         entity = self.entity
         login = self.login
         if entity is not None:
             return TemplateEntity(entity, lambda: self.reader.identities.aliases_of(entity), lambda: self.groups)
         if login is None or not login.alias_name:
             return None
-        told = {"role_name" if login.kind == "role" else "username": login.name}
-        alias = Alias(_NOT_YET, login.alias_name, login.mount.accessor, _NOT_YET, 0, 0, told, login.alias_metadata)
-        return TemplateEntity(Entity(_NOT_YET, _NOT_YET, 0, 0), lambda: [alias], list)
+        metadata_key = "role_name" if login.kind == "role" else "username"
+        alias = Alias(
+            id=_NOT_YET,
+            name=login.alias_name,
+            mount_accessor=login.mount.accessor,
+            entity_id=_NOT_YET,
+            created_ns=0,
+            updated_ns=0,
+            metadata={metadata_key: login.name},
+            custom_metadata=login.alias_metadata,
+        )
+        future_entity = Entity(id=_NOT_YET, name=_NOT_YET, created_ns=0, updated_ns=0)
+        return TemplateEntity(future_entity, aliases=lambda: [alias], groups=list)
 
 
 def sources_of(assigned: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
@@ -86,7 +105,11 @@ def sources_of(assigned: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def way(name: str, sources: Sequence[str], words: str) -> dict[str, Any]:
-    """Return how somebody holds a policy, or the grant with these `words`, as "may read secret/, as a member of ops"."""
+    """Describe for a response how somebody holds a policy or a grant.
+
+    `words` is empty for a policy. For a grant it says what the grant permits, such as "read secret/". The result then also
+    has a sentence: "may read secret/, as a member of ops".
+    """
     if not words:
         return {"policy": name, "sources": sources}
     groups = [each.removeprefix("group ") for each in sources if each.startswith("group ")]
@@ -109,6 +132,7 @@ async def holders(reader: Reader) -> AsyncIterator[Holder]:
                     explained.add(_key(entity.id, login.policies, Holding(login.role_id)))
                 yield holder
     async for login in cooperatively(logins, PIECE):
+        # A login without an alias name is shared by many people, so it also counts by itself.
         came_with_entity = login.alias_name and login.path in joined
         if not came_with_entity:
             yield login_holder(reader, login)
@@ -139,7 +163,7 @@ def login_holder(reader: Reader, login: Login, base: Holder | None = None) -> Ho
         )
     of_role = _grants_of(reader, [login.role_id], f"role {login.spelling}") if login.role_id else ()
     assigned = login.assigned + of_role + inherited
-    return Holder(reader, login.kind, login.name, login.path, assigned, entity, groups, login, (), caveat)
+    return Holder(reader, login.kind, login.name, login.path, assigned, entity, groups, login, caveat=caveat)
 
 
 async def entity_holder(reader: Reader, entity: Entity, name: str) -> Holder:
@@ -174,7 +198,8 @@ def of_groups(reader: Reader, groups: Sequence[GroupHead]) -> Assigned:
 
 
 def _carried_for(reader: Reader, carrier: GroupHead, groups: Sequence[GroupHead]) -> str:
-    """Return the source of the grants that release 0.6.0 has assigned with a group of their own."""
+    # Release 0.6.0 assigned grants through a *carrier*, a group whose only member is the group or entity that has the grants
+    # (`core/grants/former.py`). That member is the source to show.
     member = next((each for each in groups if carrier.id in reader.identities.groups.parent_ids(each.id)), None)
     return f"group {member.name}" if member else "entity"
 
@@ -184,11 +209,13 @@ def _grants_of(reader: Reader, subject_ids: Iterable[str], source: str) -> Assig
 
 
 def _key(owner: str, policies: Iterable[str], holding: Holding | None) -> object:
+    # Tokens with equal keys have the same policies and grants. `Holding` tells which grants a token has besides its entity's.
     return owner, frozenset(policies), holding or Holding()
 
 
 async def _tokens(reader: Reader, explained: set[object]) -> AsyncIterator[Holder]:
     """Yield the tokens whose policies and grants are not those of a new login."""
+    # Tokens that also have the same display name share one holder. By their key: the first one, and the accessors of all.
     alike: dict[object, tuple[TokenRecord, list[str]]] = {}
     async for token in reader.tokens():
         if _key(token.entity_id, token.policies, token.holding) not in explained and not is_wrapping_token(token):
@@ -198,9 +225,9 @@ async def _tokens(reader: Reader, explained: set[object]) -> AsyncIterator[Holde
     async for token, accessors in cooperatively(alike.values(), PIECE):
         if entity := reader.entity(token.entity_id):
             base = await entity_holder(reader, entity, display_name(reader.view, entity))
-        elif reader.identities.rights(token.entity_id).is_good:
-            base = Holder(reader, "token", token.display_name, "", ())
-        else:
+        elif reader.identities.rights(token.entity_id).is_good:  # It has no entity, or the client may not see that.
+            base = Holder(reader, "token", token.display_name, path="", assigned=())
+        else:  # Its entity is removed or disabled, so the token does not work.
             continue
         yield structs.replace(_token_holder(token, base), accessors=accessors)
 
@@ -212,7 +239,9 @@ def _token_holder(token: TokenRecord, base: Holder) -> Holder:
     assigned = tuple((each, "token") for each in token.policies) + base.assigned
     if holding.role_id:
         assigned += _grants_of(reader, [holding.role_id], "role of its login")
-    inherited = set(names_held(reader.grants, creator_ids(reader.view, holding))).difference(dict(assigned))
+    # An orphan token stays bound by the approvals in the grants of the entities that have created it.
+    of_creators = names_held(reader.grants, creator_ids(reader.view, holding))
+    inherited = set(of_creators) - {name for name, _ in assigned}
     assigned += tuple((each, "creator") for each in sorted(inherited))
     withheld = frozenset(name for name, _ in assigned if is_withheld(name, token.policies, holding, inherited))
     return structs.replace(base, kind="token", path="", assigned=assigned, withheld=withheld)
@@ -226,6 +255,6 @@ async def _token_roles(reader: Reader) -> AsyncIterator[Holder]:
         role = TokenRole(name, **{field: record[field] for field in _ROLE_LISTS})
         offered = {each.name async for each in reader.policies()} if role.allowed_policies_glob else set()
         async for policy in cooperatively(sorted(offered.union(role.allowed_policies) - {DEFAULT}), PIECE):
-            with suppress(InvalidRequest):
+            with suppress(InvalidRequest):  # The role does not allow this policy.
                 assigned = tuple((each, f"token role {name}") for each in role.policies([policy], [], no_default=True))
                 yield Holder(reader, "token role", name, f"{TOKEN_PATH}roles/{name}", assigned)

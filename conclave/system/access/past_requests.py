@@ -1,4 +1,13 @@
-"""Answers an audit search with today's names. People and mounts that are gone are found by what the log says of them."""
+"""Serves `sys/audit-search`: which requests has a person made, or which have reached a path?
+
+The audit log has ids, and the names and paths of their time. This module translates the question into a `Query` with the
+help of the present state, has all members search their logs (`search_members`), and shows the rows with today's names.
+People and mounts that are gone are found by what the log says of them.
+
+The *object* of a search is the thing behind the path, which several routes may reach (`objects/routes.py`). A *spelling* is
+a login's name with its mount, such as "userpass/kate". A *namesake* has a similar name, and may be the same person
+(`namesakes.py`). The response's field `incomplete` has a sentence for each reason why rows may be missing.
+"""
 
 from collections.abc import Callable, Mapping
 
@@ -54,26 +63,31 @@ async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name
 
 
 def _with_routes(query: Query, asked: Object) -> Query:
-    """Add the object's other routes, and its mount. The records of a kv mount say by themselves what they are about."""
+    """Add the object's other routes, and its mount, to a query."""
     view, location = located(asked.request.view.root, asked.request.whole_path)
     if location.mount is None:
         return query
     query = replace(query, mounts={location.mount.accessor: view.namespace.path + location.mount.path})
+    # A kv mount needs no routes, because the search derives the secret from each record's path (`search/parsing.py`).
     if query.paths[0].endswith("*") or location.mount.engine_key in ("kv", "kv-v2"):
         return query
     forms = is_logged_as(view)
     routes = []
     for each in asked.routes:
-        fields = each.fields if location.mount.path in (IDENTITY_PATH, "sys/") else {}  # Others have a default.
+        # Some routes name the object in a field of the body. In other mounts than these, such a field has a default, so the
+        # logged body need not contain it.
+        fields = each.fields if location.mount.path in (IDENTITY_PATH, "sys/") else {}
         routes.append(Route(each.whole_path, each.operation.value, _as_logged(fields, forms), each.besides))
     return replace(query, routes=tuple(routes))
 
 
 def _as_logged(fields: Mapping[str, str], forms: Callable[[str], set[str]]) -> tuple[str, ...]:
     """Return each text by which the logged body of a request can have one of these fields."""
+    # `forms` returns a value in clear, and its hash with the key of each audit device.
     texts: set[str] = set()
     for key, value in fields.items():
-        start = '"name":' if key == "name" else ""  # A name can also be that of a policy.
+        # A name must follow its key, because the same text elsewhere in the body can be the name of a policy.
+        start = '"name":' if key == "name" else ""
         for cased in (value, value.lower(), value.upper(), value.title()):
             texts.update(start + json.encode(form).decode() for form in forms(cased))
     return tuple(sorted(texts))
@@ -92,6 +106,7 @@ def _note_doubts(reader: Reader, asked: Object, query: Query, found: Found) -> N
 
 
 def _note_moved_mounts(reader: Reader, view: StateView, query: Query, found: Found) -> None:
+    # A mount keeps its accessor when it moves. So a row's accessor can lead to a mount that is now outside the query's path.
     start = query.paths[0].removesuffix("*")
     used = {row.mount_accessor for row in found.rows if row.mount_type not in ("system", "ns_system")}
     if view.is_sealed or used <= query.mounts.keys():
@@ -104,8 +119,11 @@ def _note_moved_mounts(reader: Reader, view: StateView, query: Query, found: Fou
 
 async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Found:
     check_path_length(name)
+    # A name may begin with the path of a namespace, as "team/kate" does.
     namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, name)
-    reader = await Reader.open(ctx)  # The log makes up for the records that this one may not read.
+    # This is a separate reader. Its notes about records that the client may not read reach the response only through
+    # `_of_entity`. In the other cases, the log makes up for those records.
+    reader = await Reader.open(ctx)
     if namespace.id and within:
         reader = await reader.at(ctx.view.within(namespace))
         name = within
@@ -113,6 +131,7 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
     person = only_person(named, name) if named else None
     if person and person.entity:
         return await _of_entity(node, reader, query, person)
+    # A person without an entity has exactly one login. If that has no alias name, it is a role that many share.
     if person and not person.logins[0].alias_name:
         found = await search_members(node, replace(query, who=(person.name,)), SECONDS_MAX)
         found.incomplete.append("The log has a shared role only by name, in any mount, and not for child tokens.")
@@ -121,7 +140,7 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
 
 
 async def _of_logged_name(node: LocalNode, here: str, query: Query, name: str, person: Person | None) -> Found:
-    """Search twice for somebody without a visible entity: for who had the name, and then for that one's requests.
+    """Search for somebody without a visible entity: first for who had the name in the log, and then for their requests.
 
     Args:
         here: the path of the namespace of the name.
@@ -192,7 +211,7 @@ async def _similar_entities(reader: Reader, person: Person) -> dict[str, str]:
 
 def _name(root: StateView, row: Row) -> str:
     """Return the name of a request's entity, which belongs to its namespace or to one above."""
-    namespace = root.namespaces.descend(root.namespace, row.namespace)[0]
+    namespace, _ = root.namespaces.descend(root.namespace, row.namespace)
     inner = root.within(namespace)
     if not row.entity_id:
         return ""

@@ -1,4 +1,17 @@
-"""Follows an archive on the active node of a secondary. The next segment, once authenticated, decides what happens.
+"""Keeps a DR secondary up to date: its active node polls the primary's archive, and replays what is new there.
+
+An *archive* is a continuous backup in a bucket or a directory (`storage/archive/segment.py`). It has *bases*, which are
+snapshots, and numbered *segments* with the log entries since the previous segment. Each segment has a *tag*, a MAC with one
+*key term* of the keyring. Two kinds of segments are special:
+
+* A *reset* names a new base that does not follow from the earlier entries, as after a restore.
+* A *claim* is the first segment of a new *owner*, the cluster that writes the archive. A secondary writes one when it is
+  promoted. The *generation* rises with each change of the owner.
+
+*Pairing* makes a cluster a secondary, and stores its record `Upstream`. Segments then carry the primary's keyring, encrypted
+for each paired secondary. This cluster's *position* in the archive is its record `Progress` (`records.py`).
+
+The next segment, once authenticated, decides what happens:
 
     it has entries, or none                  they are replayed; if it names a new base, digests are compared
     it is a reset, missing or damaged        the newest base is loaded, if that lies beyond it
@@ -7,7 +20,8 @@
     it has keyrings, but not ours            this cluster is revoked, and stops
     it is lost, and so are our last writes   this cluster is ahead of its primary, and loads nothing
 
-A demoted primary follows, too, so that it finds the next claim. All positions are in the log; nothing here has to survive.
+A demoted primary follows, too, so that it finds the next claim; it has no `Upstream`. The position is in the log, so a later
+leader continues with a new `Follower`, and needs nothing from this one's memory.
 """
 
 import asyncio
@@ -107,7 +121,10 @@ class Ahead(Corrupt):
 
 
 class EndedKeys(Corrupt):
-    """A base is forged, or the primary has gone back to before an epoch. Only a new pairing tells which."""
+    """A base was written with keys that a rotation has replaced (`storage/archive/epochs.py`).
+
+    Either it is forged, or the primary's state has gone back to before that rotation. Only a new pairing tells which.
+    """
 
 
 class UnverifiedClaim(Corrupt):
@@ -149,6 +166,7 @@ class Follower:
         pause_seconds = POLL_SECONDS_MIN
         try:
             while True:
+                # `failure_of` catches any error, and returns its text, or "". It logs a text only if it is not the last one.
                 failure = await failure_of(self._poll(), "replication failed", failure)
                 if failure:
                     self._report_failure(failure)
@@ -206,7 +224,11 @@ class Follower:
     # -- settings --
 
     async def follow_settings(self, *, is_urgent: bool = False) -> None:
-        """Copy the primary's changes of the archive's settings; another way to the bucket only if that works from here."""
+        """Copy the primary's changes of the archive's settings (`settings.py`).
+
+        A new *access* to the bucket, such as an endpoint or credentials, is copied only after it has worked from this node.
+        With `is_urgent`, that is tried at once, and the slow fetch of missing settings is skipped.
+        """
         view = self.replayer.view()
         now_seconds = self.vault.store.monotonic_seconds()
         if not (self._is_following and read_upstream(view)):
@@ -230,7 +252,8 @@ class Follower:
         await (await open_archive(settings, self._allowed_paths)).require(self.replayer.progress.number)
 
     async def _fetch_settings(self) -> None:
-        """Release 0.3.0 has skipped the primary's settings, so only the archive has them."""
+        # A secondary that ran release 0.3.0 has skipped the primary's settings in its replay. So they are read from a
+        # temporary copy of the primary's whole state, which is built from the archive.
         archive = self.archive
         last = await self.last_segment()
         keyring = self.keyring
@@ -242,7 +265,7 @@ class Follower:
             await self.replayer.commit(lambda view: receive_settings(view, view.barrier, state.records))
 
     async def follow_time(self) -> None:
-        """Take the primary's time if that is behind. This needs no archive."""
+        """Set this cluster's time back if the primary's is behind it (`primary_time.py`). This needs no archive."""
         view = self.replayer.view()
         now_seconds = self.vault.store.monotonic_seconds
         behind_ns = rewind_ns(view)
@@ -266,7 +289,7 @@ class Follower:
                 has_reached_end = await self._read_on()
                 if has_reached_end:
                     return
-            except Corrupt:
+            except Corrupt:  # A segment is missing or damaged. A newer base may lead past it.
                 has_moved_on = await self._skip_ahead()
                 if not has_moved_on:
                     raise
@@ -312,10 +335,14 @@ class Follower:
         return True
 
     async def _final_segment(self, number: int) -> Segment:
-        """Return the one that completed this cluster's demotion. After a loss, another segment can have its number."""
+        """Return the segment that completed this cluster's demotion.
+
+        If the archive has lost that segment, another one can have its number. That raises `Corrupt`.
+        """
         segment = await self.archive.require(number)
         header = segment.header
         is_authentic = is_authentic_since(segment, self.keyring, epoch_of(self.keyring))
+        # The segments of release 0.3.0 have neither `stored_generation` nor `is_final`.
         may_be_final = header.is_final or not header.stored_generation
         if not (is_authentic and header.owner == self._settings.owner and may_be_final):
             raise Corrupt(f"segment {number} was replaced after this cluster had written it")
@@ -377,7 +404,7 @@ class Follower:
         """Check a segment's tag; return the keyring that it has for this cluster."""
         header = segment.header
         sent = self._sent_keyring(segment)
-        # A key term that was retired must not add to the archive.
+        # A key term that was retired must not add to the archive. Only a reset that brings a keyring may go back to one.
         is_retired = header.key_term < self.replayer.progress.next_key_term and not (sent and header.is_reset)
         if not is_retired and self._is_authentic(segment, sent or self.keyring):
             return sent
@@ -386,10 +413,12 @@ class Follower:
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
 
     def _is_authentic(self, segment: Segment, keyring: Keyring) -> bool:
-        """Judge by the epoch at this cluster's position. Its keyring can be further."""
+        # An *epoch* begins with each rotation that locks out the earlier keys (`storage/archive/epochs.py`). This cluster's
+        # keyring can already have a later epoch than the segments that it has applied, so the epoch at its position counts.
         return is_authentic_since(segment, keyring, epoch_of(self.keyring, self.replayer.progress.next_key_term))
 
     async def _require_version(self, segment: Segment) -> None:
+        # If the segment needs a higher cluster version, first try to finish this cluster's own upgrade.
         if segment.header.version > self.vault.membership.cluster_version():
             await finish_unless_held(self.vault)  # The primary has finished, so the old release could not follow it.
         if segment.header.version > self.vault.membership.cluster_version():
@@ -399,12 +428,13 @@ class Follower:
             )
 
     async def _stop(self, **cause: bool) -> None:
+        # `cause` sets the flag of `Progress` that ends `_is_following`: `is_superseded` or `is_revoked`.
         await self.replayer.store(structs.replace(self.replayer.progress, **cause))
         log.warning("stopped following the archive", extra={"reason": idle_reason(self.replayer.view())})
 
     @property
     def generation(self) -> int:
-        """That of the last owner whose state this cluster has; 0 if unknown."""
+        """The generation of the last owner whose state this cluster has; 0 if unknown."""
         view = self.replayer.view()
         return max(read_progress(view).generation, read_archives(view)[self.vault.role.archive].generation)
 
@@ -412,7 +442,9 @@ class Follower:
         """Change the role in one entry, with a key term that no other cluster has. The archive's writer does the rest.
 
         Args:
-            claim: this cluster's, if it is stored. Only that proves that nothing has followed a demotion.
+            owns_archive: whether this cluster becomes the archive's owner, and so may write it.
+            claim: the header of this cluster's claim, if the archive has it already. Only that claim proves that no segment
+                has followed the one that completed the old primary's demotion (`Progress.is_final`).
         """
         await self.follow_time()
         progress = self.replayer.progress
@@ -447,7 +479,8 @@ class Follower:
             # Without a claim, the old primary may go on in this archive.
             depth = Depth.EPOCH if claim else Depth.TERM
             rotate(view, self.vault.serving_keys(), depth=depth, may_have_rival=not progress.is_final)
-            # The keyring can have arrived without the entry of its rotation.
+            # A full rotation ends all earlier batch tokens. The primary's keyring can have arrived without the entry of such
+            # a rotation, so the tokens are revoked here.
             if self.keyring.full_term > term_min(view):
                 revoke_batch_tokens(view, self.keyring.full_term)
 
@@ -479,16 +512,19 @@ class Follower:
         progress = self.replayer.progress
         if (head := await archive.head()) is None:
             return False
-        if 0 < head.header.stored_generation < progress.generation and head.header.owner != self._settings.owner:
+        # The head is the archive's newest segment. A `stored_generation` of 0 is unknown.
+        is_of_earlier_generation = 0 < head.header.stored_generation < progress.generation
+        if is_of_earlier_generation and head.header.owner != self._settings.owner:
             return False  # A replaced primary has written there, or the archive has gone back.
-        first = await archive.require(head.header.base.segment)
+        first = await archive.require(head.header.base.segment)  # the first segment that names the newest base
         base = first.header.base
         keyring = self._sent_keyring(first)
-        # An archive that has lost its end uses numbers again.
+        # An archive that has lost its end uses numbers again, so a reset also counts as later by its date.
         is_later_reset = base.is_reset and (base.segment > progress.number or base.since_ns > progress.until_ns)
         is_later = is_later_reset or base.first_segment > progress.number + 1
         if is_later and keyring and first.is_authentic(keyring):
             await self._require_version(first)
+            # If the base lacks the last entry that this cluster has applied, loading it would destroy the only copy.
             if not is_linked and lacks(first.header, progress.time_ns):
                 raise Ahead(AHEAD)
             if not self._is_authentic(first, keyring):
@@ -541,10 +577,11 @@ class Follower:
         """Start a due comparison, or act on its result. It runs beside the replay."""
         if self._comparison is None and self._is_comparison_due:
             self._is_comparison_due = False
-            pinned = await compare(
+            # `compare` pins the state at this position, and returns a coroutine that compares it with the archive.
+            is_equal = await compare(
                 self.vault, self._scope, self._spool_directory, self.archive, await self.last_segment()
             )
-            self._comparison = self._scope.spawn(pinned)
+            self._comparison = self._scope.spawn(is_equal)
         elif self._comparison is not None and self._comparison.done():
             comparison, self._comparison = self._comparison, None
             if not comparison.result():
@@ -554,5 +591,8 @@ class Follower:
 
     def _cancel_comparison(self) -> None:
         comparison, self._comparison = self._comparison, None
-        if comparison is not None and not comparison.cancel() and not comparison.cancelled():
-            comparison.exception()  # Otherwise asyncio logs it.
+        if comparison is None:
+            return
+        was_running = comparison.cancel()
+        if not was_running and not comparison.cancelled():
+            comparison.exception()  # It may have failed, and asyncio logs an exception that nobody has retrieved.

@@ -1,8 +1,11 @@
 """Makes one engine of several topics.
 
-A topic is a class with methods marked by `@operation`. If it needs parts of the node, it is a dataclass: each field without a
-default gets the part of its type. It may have `recoverable`, `same_routes`, `snapshot_reads`, `spellings` and `unlisted`,
-as an `Engine`.
+`sys/` is a single mount, and so needs a single engine, but its routes lie in many packages. A *topic* is a class with some of
+these routes, as methods marked by `@operation`. Like an `Engine`, it may have the attributes `recoverable`, `same_routes`,
+`snapshot_reads`, `spellings` and `unlisted`.
+
+A topic that needs *parts* of the node is a dataclass, and each field without a default gets the part of its type. For
+example, the field `node: LocalNode` gets the first part that is a `LocalNode`.
 """
 
 import dataclasses
@@ -63,18 +66,24 @@ def _owners_of(topics: Sequence[_Topic]) -> dict[str, _Topic]:
     routes: dict[tuple[str, Operation], _Topic] = {}
     for topic in topics:
         for declared in (each for member in vars(topic).values() for each in declared_on(member)):
-            if (other := routes.setdefault((declared.pattern, declared.operation), topic)) is not topic:
+            other = routes.setdefault((declared.pattern, declared.operation), topic)
+            if other is not topic:
                 raise TypeError(f"{topic.__name__}: {other.__name__} already serves {declared.pattern!r}")
+            # `handler_named` finds a method by its name alone, so no two topics may share a name. `before_init` names a
+            # second handler, or is empty.
             for name in filter(None, (declared.handler_name, declared.before_init)):
-                if (other := owners.setdefault(name, topic)) is not topic:
+                other = owners.setdefault(name, topic)
+                if other is not topic:
                     raise TypeError(f"{topic.__name__}.{name}: {other.__name__} has that name, too; choose another")
     return owners
 
 
 def _needs_of(topic: _Topic, parts: Sequence[object]) -> dict[str, object]:
+    # Returns the keyword arguments with which the topic is created.
     needs = {}
-    for field in dataclasses.fields(topic) if dataclasses.is_dataclass(topic) else ():
-        if field.default is field.default_factory is dataclasses.MISSING:
+    fields = dataclasses.fields(topic) if dataclasses.is_dataclass(topic) else ()
+    for field in fields:
+        if field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING:
             found = [part for part in parts if field.type in type(part).__mro__]
             if not found:
                 offered = ", ".join(type(part).__name__ for part in parts)

@@ -1,6 +1,7 @@
 """Decides which traces are recorded. The first process that sees a request decides, and the others follow it.
 
-A client chooses its trace's id and `sampled` flag, so no ratio limits it. A rate does.
+The ratio selects traces by their ids. But a client can choose its trace's id and `sampled` flag, and so could have all its
+requests recorded. Therefore the number of traces per second is limited, too.
 """
 
 from collections.abc import Callable
@@ -29,6 +30,7 @@ class LimitedSampler(Sampler):
         self._wanted: Sampler = ParentBased(TraceIdRatioBased(ratio)) if follows_clients else TraceIdRatioBased(ratio)
         self._rate = per_second_max
         self._now = monotonic_seconds
+        # A token bucket: the number of traces that may be recorded now. Time refills it, and each recorded trace takes one.
         self._allowance = float(per_second_max * BURST_SECONDS)
         self._refilled_seconds = monotonic_seconds()
 
@@ -37,7 +39,7 @@ class LimitedSampler(Sampler):
         self, parent_context: Context | None, trace_id: int, name: str, *_more: Any, **_named: Any
     ) -> SamplingResult:
         parent = get_current_span(parent_context).get_span_context()
-        if parent.is_valid and not parent.is_remote:
+        if parent.is_valid and not parent.is_remote:  # A span of this server has already decided for the trace.
             return _RECORD if parent.trace_flags.sampled else _DROP
         is_wanted = self._wanted.should_sample(parent_context, trace_id, name).decision is Decision.RECORD_AND_SAMPLE
         return _RECORD if is_wanted and self._admit() else _DROP

@@ -1,4 +1,7 @@
-"""The SQL of the store's two calls. Pure."""
+"""The SQL of an external store's two calls: `read` of a range of keys, and `swap`, a conditional transaction. Pure.
+
+`stores/store.py` defines both. All data is in one table with the columns `key` and `value`.
+"""
 
 # ruff: noqa: S608  # Only placeholders are formatted into the SQL.
 
@@ -15,7 +18,9 @@ _READ: Final = """
 UNION ALL SELECT NULL, NULL WHERE current_setting('transaction_read_only')::boolean
 ORDER BY key
 """
-# The commit waits for the disk and the synchronous standbys, and the server's warning of a cancelled wait is not suppressed.
+# The settings of one swap's transaction. With `synchronous_commit`, the commit waits for the disk and the synchronous
+# standbys; the stricter `remote_apply` is kept. If that wait is cancelled, the server only sends a warning, so
+# `client_min_messages` must let warnings through.
 _SETTINGS: Final = f"""
 SELECT set_config('lock_timeout', '{LOCK_TIMEOUT}', true), set_config('client_min_messages', 'warning', true),
     CASE WHEN current_setting('synchronous_commit') <> 'remote_apply' THEN set_config('synchronous_commit', 'on', true) END
@@ -34,7 +39,8 @@ class Statement(NamedTuple):
 def read(start: str, end: str, limit: int) -> Statement:
     """Return the statement of `Store.read`.
 
-    On a standby or a read-only database, its last row is null. A pooler can change the server behind an open connection.
+    On a standby or a read-only database, it returns an additional last row of nulls, for which the session raises an error.
+    Each read checks this, because a pooler can change the server behind an open connection.
     """
     return Statement(_READ, (start, end, limit))
 
@@ -49,11 +55,12 @@ def swap(change: Change) -> Statement:
     The *fence* is the compare-and-swap of `change.key`, and has a row only if it succeeds. PostgreSQL runs such parts in no
     fixed order, so each one depends on an earlier one through `EXISTS`: the fence on the settings, the others on the fence.
 
-    It has only the parts that the change needs, because the server plans it each time.
+    The statement has only the parts that the change needs, because the server plans it each time.
     """
     arguments: list[object] = []
 
     def bind(value: str | bytes) -> str:
+        """Add a value to the arguments, and return its placeholder, such as `$1::text`."""
         arguments.append(value)
         return f"${len(arguments)}::{'text' if isinstance(value, str) else 'bytea'}"
 
@@ -74,8 +81,8 @@ def swap(change: Change) -> Statement:
 def _fence(change: Change, bind: Callable[[str | bytes], str]) -> str:
     """Return the part that compares and changes the key. The lock on its row orders concurrent changes."""
     key = bind(change.key)
-    if change.old is None:
-        if change.new is None:
+    if change.old is None:  # The key must be absent.
+        if change.new is None:  # It also stays absent, so the fence only checks.
             return f"SELECT 1 WHERE {_AFTER_SETTINGS} AND NOT EXISTS (SELECT FROM {{table}} WHERE key = {key})"
         row = f"SELECT {key}, {bind(change.new)} WHERE {_AFTER_SETTINGS}"
         return f"INSERT INTO {{table}} (key, value) {row} ON CONFLICT DO NOTHING RETURNING 1"

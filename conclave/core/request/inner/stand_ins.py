@@ -1,8 +1,12 @@
-"""The third form of an inner request: it is authorized and audited like the direct one, but the caller does its work.
+"""Inner requests that are authorized and audited like direct ones, but run no handler: the caller does their work.
 
-This is for work that no sequence of direct requests can do, such as moving a deleted version. As with an inner write, a
-request that needs an approval is denied, and the audit log has it under the outer request's id and a number. Each
-operation on a path is recorded once, with its first fields, however often it is required.
+This is for work that no sequence of direct requests can do, such as moving a deleted version. The *outer* request is the
+one that the client has sent, here `sys/move-secret`. Its handler calls `require` for each direct request that it stands in
+for, and does the work within `recording`, which audits their responses.
+
+As with an inner write (`writes.py`), a request that needs an approval is denied, and the audit log has it under the outer
+request's id and a number. An outer request may require the same operation on the same path in each of its steps. It is
+authorized each time, but recorded only once, with the fields of the first time.
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,11 +24,14 @@ from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, permission_denied
 
 _DONE: Final = {"stands_in": True}
-"""The data of the recorded response. Without any, a search of the log would take a read for one that has found nothing."""
+"""The data of the recorded response. Without data, an audit search would conclude that a read has found nothing."""
 
 
 class StandIns:
-    """The requests that one outer request stands for. Those of a read are not audited, because it only checks them."""
+    """The requests that one outer request stands in for.
+
+    If the outer request is a read, they are not audited: it only checks that they would be permitted.
+    """
 
     def __init__(self, node: Node, outer: RequestContext) -> None:
         self._node = node
@@ -58,7 +65,7 @@ class StandIns:
             raise plan.rejection() if plan.rejection else InvalidRequest(f"only a client can send {path}")
         authorized = pipeline.authorizer.authorize_inner(plan, request, view, token)
         describe = partial(pipeline.authorizer.subject, plan, request, view, authorized)
-        is_audited = self._outer.attempt is not None
+        is_audited = self._outer.attempt is not None  # Only a write has an attempt.
         if authorized is None:
             denial = permission_denied(f"this needs {operation.value!r} on {path}, without an approval")
             if is_audited:
@@ -69,6 +76,7 @@ class StandIns:
             audit.authorized(describe, token)
             self._audits[operation, path] = audit
             self._outer.inner_writes += 1
+        # A request that cannot be served is rejected only here, so that only a permitted client learns the reason.
         if plan.rejection is not None:
             raise plan.rejection()
         context = RequestContext(plan, request, view, token, step.runtime, step.attempt)
@@ -85,6 +93,7 @@ class StandIns:
                 raise outcome
 
     def _record(self, outcome: Outcome) -> list[Outcome]:
+        # For each request, the result is `outcome`, or an error if no audit device has accepted its record.
         return [audit.recorded(outcome) for audit in self._audits.values()]
 
     def _request_for(self, step: RequestContext, operation: Operation, path: str, fields: Mapping[str, Any]) -> Request:

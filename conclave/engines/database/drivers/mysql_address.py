@@ -3,7 +3,7 @@
     {{username}}:{{password}}@tcp(db:3306)/shop?tls=true&timeout=5s&wait_timeout=60
 
 * Parameters of that driver are applied or dropped here; the others are session variables.
-* Without the parameter `tls`, it is `true` unless the server is local.
+* With `Settings.defaults_to_tls`, a missing parameter `tls` counts as `true`, unless the server is local.
 * TLS that a parameter or field requests is mandatory, unless `tls=preferred` or `allowFallbackToPlaintext` is given.
 * Messages never quote the address, because any part of a malformed one may be a password. Pure.
 
@@ -135,7 +135,7 @@ def address_of(settings: Settings) -> Address:
     database, _, query = path.partition("?")
     given = _parameters(query)
     user, _, password = account.partition(":")
-    if settings.is_static:  # It may have no rights on the connection's database.
+    if settings.is_static:  # This is the login of a static role, which may have no rights on the connection's database.
         user = "{{username}}"
         password = "{{password}}"  # noqa: S105  (a placeholder)
         database = ""
@@ -185,9 +185,10 @@ def _parameters(query: str) -> dict[str, str]:
 
 def _seconds(duration: str) -> float | None:
     try:
-        return max(0, parse_duration_ns(duration)) / NANOSECONDS or None
+        duration_ns = parse_duration_ns(duration)
     except ValueError:  # Stored addresses may have any value.
         return None
+    return duration_ns / NANOSECONDS if duration_ns > 0 else None
 
 
 def _server(net: str, text: str) -> dict[str, Any]:
@@ -208,7 +209,8 @@ def _server(net: str, text: str) -> dict[str, Any]:
 
 
 def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bool]:
-    """Return how to secure the connection, and whether clear text is acceptable."""
+    """Return how to secure the connection (None: no TLS), and whether clear text is acceptable."""
+    # TLS has two sources: `given` are the parameters in the address, and `details` the other fields of the connection.
     mode = given.get("tls", "").lower()
     authorities = certificates_of(details, "tls_ca")
     certificate = certificates_of(details, "tls_certificate_key")
@@ -242,6 +244,8 @@ def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bo
 def _variables(given: dict[str, str], *, is_new: bool) -> dict[str, str]:
     variables = {name: value for name, value in given.items() if name not in _OF_DRIVER}
     for name, value in variables.items():
+        # An unknown parameter about encryption, such as `sslmode=require`, would not have the effect that its author expects.
+        # It is tolerated only in a stored address, and only if it turns something off. `is_new` is set during a write.
         is_tolerated = not is_new and value.lower() in {"0", "false", "disable", "disabled"}
         if _SECURITY_PARAMETER.search(name) and not is_tolerated:
             raise InvalidRequest("connection_url has a parameter about encryption that is not supported; use tls=true")

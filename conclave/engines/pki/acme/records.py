@@ -1,4 +1,8 @@
-"""Accounts and orders as they are stored. New fields go last, with defaults.
+"""The accounts and orders of the ACME server, as they are stored. New fields go last, with defaults.
+
+A client's *account* places an *order* for a certificate. The order has an *authorization* for each of its names, which the
+client proves by passing a *challenge*. An account belongs to one *directory*, an ACME endpoint such as `roles/web/acme/`. A
+*binding* (external account binding) is a key that only a client with a token can get, and with which it registers an account.
 
 An order contains its authorizations, and its status follows from theirs (RFC 8555, section 7.1.6). As in Vault, orders do not
 share authorizations: every renewal proves its names again.
@@ -25,7 +29,11 @@ UNFINISHED: Final = "acme/unfinished/"
 UNBOUND: Final = "unbound"
 PROVEN: Final = "proven"
 BOUND: Final = "bound"
-"""The groups with separate limits and queues: strangers, accounts that have proved a name, and those with a binding."""
+"""The three groups of accounts, which have separate limits and queues (`limits.py`).
+
+`UNBOUND` has the *strangers*, whose accounts anybody can register. They are *promoted* to `PROVEN` when they prove a name, if
+that group has room. `BOUND` has the accounts with a binding.
+"""
 _ID: Final = re.compile(r"[0-9a-f-]{36}")
 
 
@@ -55,7 +63,7 @@ class Account(Struct, array_like=True):
     status: Status = Status.VALID
     recent_orders: list[str] = []
     order_count: int = 0
-    open_names: int = 0  # in its orders without a certificate
+    open_names: int = 0  # the number of names in its orders without a certificate
     is_promoted: bool = False  # from `UNBOUND` to `PROVEN`
 
     @property
@@ -149,10 +157,10 @@ class Binding(Struct, frozen=True, array_like=True):
 
 
 def find[T](storage: Storage, directory: str, record_id: str, as_type: type[T]) -> T | None:
-    """Return a record by an id that may come from a client."""
+    """Return a record by an id that may come from a client. Here, `directory` is one of the storage, such as `ORDERS`."""
     return storage.get(directory + record_id, as_type) if _ID.fullmatch(record_id) else None
 
 
 def key_path(directory: str, key: Key) -> str:
-    """Return the path of the record with the id of a key's account."""
+    """Return the storage path of the record that leads from a key to the id of its account in an ACME directory."""
     return "acme/keys/" + sha256(directory.encode() + key.json).hexdigest()

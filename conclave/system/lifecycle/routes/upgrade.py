@@ -1,4 +1,9 @@
-"""sys/upgrade: the trial period of an upgrade. Vault has no such paths; see docs/guides/operate/upgrades.md."""
+"""sys/upgrade: the trial period of an upgrade. Vault has no such paths; see docs/guides/operate/upgrades.md.
+
+The nodes can return to the old release as long as the *cluster version* is below this program's `PROTOCOL`. Raising it
+*finishes* the upgrade. That happens by itself at the end of the trial, unless an operator has set a *hold*.
+`system/lifecycle/upgrade.py` has these rules.
+"""
 
 from dataclasses import dataclass
 
@@ -41,6 +46,7 @@ class UpgradeOperations:
         node = self.node
         membership = self.node.membership
         if membership.cluster_version() >= PROTOCOL:  # No upgrade is on trial, so only a hold can remain.
+            # The members can still be mixed: others then run a newer release, which this node does not have yet.
             if upgrade_status(node)["state"] == "mixed":
                 raise InvalidRequest(f"the upgrade cannot finish: {node.node_id} runs an older version")
             await ctx.atomically(lambda step: set_hold(node, core_context(step).view, is_held=False))
@@ -50,7 +56,11 @@ class UpgradeOperations:
             raise InvalidRequest(f"the upgrade cannot finish: {reasons}")
         await membership.finish_upgrade()
         if membership.cluster_version() < PROTOCOL:
-            silent = (it for it in membership.peers() if (it.last_contact_seconds or 0) > RUNNING_CONTACT_SECONDS_MAX)
-            names = ", ".join(peer.node_id for peer in silent) or "a member"
+            silent_ids = [
+                peer.node_id
+                for peer in membership.peers()
+                if (peer.last_contact_seconds or 0) > RUNNING_CONTACT_SECONDS_MAX
+            ]
+            names = ", ".join(silent_ids) or "a member"
             raise Unavailable(f"the upgrade cannot finish: no response from {names}")
         return Response()

@@ -1,4 +1,9 @@
-"""The picker of external keys, and the grant that a mount needs before it can use one."""
+"""The picker of external keys, and the grant that a mount needs before it can use one.
+
+An *external key* stays in an HSM or in another server, and is named `CONFIGURATION:KEY` (`system/lifecycle/external_keys/`).
+A *grant* here is the record below `sys/external-keys` that lets one mount use one such key. A page with `FIELD` in its form
+calls `offer` to fill the picker, and `send` to submit the form.
+"""
 
 import re
 from contextlib import suppress
@@ -14,7 +19,7 @@ from conclave.ui.forms.controls import Option
 
 CONFIGS: Final = "sys/external-keys/configs"
 CONFIGS_OFFERED: Final = 25
-"""Each costs a list. The keys of the others can be typed."""
+"""The picker has the keys of this many configurations, because each costs a request. Other keys can be typed."""
 FIELD: Final = Field(
     "external_key_ref",
     label="External key",
@@ -36,19 +41,23 @@ async def offer(ctx: PageContext, form: Form) -> None:
 
 
 async def send(ctx: PageContext, form: Form, values: dict[str, Any]) -> Reply | None:
-    """Send a form to the page's path, after granting its key to the mount. A rejected form takes a new grant back."""
-    named = re.fullmatch(r"([^/:]+):([^/:]+)", values.get(FIELD.name, ""))
+    """Send a form to the page's path, after granting its key to the mount. Return None if it is rejected.
+
+    If this call has created the grant, a rejection removes it again.
+    """
+    named = re.fullmatch(r"(?P<config>[^/:]+):(?P<key>[^/:]+)", values.get(FIELD.name, ""))
     if named is None:
         return await form.send(ctx, ctx.path, values)
-    grants = f"{CONFIGS}/{named[1]}/keys/{named[2]}/grants"
+    grants = f"{CONFIGS}/{named['config']}/keys/{named['key']}/grants"
     grant = f"{grants}/{ctx.mount.path.removesuffix('/')}"
-    granted = await _names(ctx, grants)
+    granted_mounts = await _names(ctx, grants)
+    is_granted = granted_mounts is not None and ctx.mount.path in granted_mounts
     reply = None
     is_new = False
     try:
-        if ctx.mount.path not in (granted or ()) and (await ctx.api.permissions([grant])).allows(grant, "update"):
+        if not is_granted and (await ctx.api.permissions([grant])).allows(grant, "update"):
             await ctx.api.write(grant)
-            is_new = granted is not None  # If the grants cannot be listed, this one may have existed before.
+            is_new = granted_mounts is not None  # If the grants cannot be listed, this one may have existed before.
         reply = await form.send(ctx, ctx.path, values)
     except (InvalidRequest, NotFound, Unavailable) as error:
         form.reject(error, FIELD.name)

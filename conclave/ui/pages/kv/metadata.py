@@ -1,4 +1,8 @@
-"""The metadata of a versioned secret: its page, and the editor of custom metadata and settings."""
+"""The metadata of a versioned secret: its page, and the editor of custom metadata and settings.
+
+A token may have the right to change metadata without the right to read it. `Secret.metadata` is then empty, as for a missing
+secret, so the editor must also work without the saved values.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -35,12 +39,14 @@ async def show_metadata(ctx: PageContext, name: str) -> Response:
         return await folder_page(ctx, name)
     secret = await open_secret(ctx, name)
     secret.store.follow(name)
-    may_read = secret.may.read_metadata
+    may_read = secret.may.read_metadata  # This is taken first, because a denial in `metadata` clears the right.
     metadata = await secret.metadata()
     if not metadata and await is_only_folder(secret):
         return ctx.redirect(secret.store.url(f"{name}/"))
     if not metadata and (may_read or not _may_edit(secret)):
-        metadata = await ctx.api.read(secret.path("metadata"))  # its error tells a missing secret from a missing rule
+        # There is nothing to show. Unlike `secret.metadata`, this read raises, and its error page tells whether the secret or
+        # a policy's rule is missing.
+        metadata = await ctx.api.read(secret.path("metadata"))
     return ctx.render("kv/metadata.html", secret=secret, metadata=metadata, can_edit=_may_edit(secret))
 
 
@@ -66,12 +72,15 @@ async def save_metadata(ctx: PageContext, name: str) -> Response:
     saved_custom = saved.get("custom_metadata") or {}
     rows = _rows_in(ctx, saved_custom)
     values = form.take(ctx)
+    # The form has the version that the editor has shown. If that is outdated, somebody else has saved meanwhile.
     if saved and saved["current_metadata_version"] != version_in(ctx.form):
         return _render(secret, form, rows, saved, status=409)
+    # `values` is None if a setting is invalid.
     if values is None or any(row.key_error or row.value_error for row in rows):
         return _render(secret, form, rows, saved, status=max(400, form.status))
     custom = {row.key: row.text for row in rows}
-    # Without the saved metadata, a write would drop custom metadata that the form has not shown.
+    # A write replaces all custom metadata. Without the saved metadata, it would drop keys that the form has not shown, so a
+    # patch is preferred then.
     can_replace = bool(saved) and secret.may.update_metadata
     is_patch = secret.may.patch_metadata and not can_replace
     if saved:

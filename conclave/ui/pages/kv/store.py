@@ -1,7 +1,10 @@
-"""A mount with secrets, and one secret in it. The differences between the engines are here.
+"""How the pages of secrets call the API: `Store` is a mount, and `Secret` one secret in it. They hide the engine's kind.
 
 Version 2 of kv puts an area such as `data/` or `metadata/` before each name, has versions, and can check and set. Version 1
 and the cubbyhole have one path for each secret. A name is a path below the mount; that of a folder is empty or ends in "/".
+
+A token may have the right to a secret's values, only to its keys (the area `subkeys/`), or only to its metadata. So a page
+shows as much as the token may know. A *masked* read is one whose values the page does not show.
 """
 
 import datetime as dt
@@ -107,7 +110,9 @@ class Store:
         self.ctx = ctx
         self.mount = mount or ctx.mount
         self.is_versioned = self.mount.kind == VERSIONED
-        self.probe = ctx.api.using()  # for calls that a page can do without, so it offers no approval for them
+        # A client collects the reads that need an approval in `withheld`, and the page's layout names them. `probe` is a copy
+        # for calls that a page can do without. It has its own `withheld`, so the page offers no approval for them.
+        self.probe = ctx.api.using()
         self.probe.withheld = {}
         self._needs = _VERSIONED_RIGHTS if self.is_versioned else _UNVERSIONED_RIGHTS
 
@@ -121,12 +126,13 @@ class Store:
         return self.ctx.url(self.path(area, name) if name else self.mount.path, **query)
 
     async def recovery_url(self, name: str) -> str:
-        """Return the address that leads to the past of a folder or secret; empty if the token may not open it."""
+        """Return the address of the recovery page for a folder or secret; empty if the token may not open it."""
         ctx = self.ctx
+        # Loaded snapshots belong to the root namespace, "", so the token must be from there.
         if self.mount.kind == "cubbyhole" or not (ctx.session and ctx.session.reaches("")):
             return ""
         if not ctx.namespace and all(entry.path != RECOVERY_PATH for entry in ctx.sidebar["System"]):
-            return ""  # This saves most people a call.
+            return ""  # The sidebar already shows that the token lacks the right. This saves most people a call.
         permissions = await ctx.api.using(namespace="").permissions([LOADED_SNAPSHOTS])
         may_open = permissions.allows_with_sudo(LOADED_SNAPSHOTS, "list")
         return ctx.url(RECOVERY_PATH, path=self.mount.path + name) if may_open else ""
@@ -134,10 +140,10 @@ class Store:
     def follow(self, name: str) -> None:
         """Have the open page updated when a secret changes, or any secret below a folder."""
         if self.mount.kind != "cubbyhole":
-            self.ctx.follow(self.path("+", f"{name}*" if is_folder(name) else name))
+            self.ctx.follow(self.path("+", f"{name}*" if is_folder(name) else name))  # "+" matches any area.
 
     def note_write(self) -> None:
-        """Have the sign-out ask first, if it would delete what was written."""
+        """Have the sign-out ask first after a write to the cubbyhole, which is deleted with its token."""
         if self.mount.kind == "cubbyhole":
             self.ctx.note_dependent("Your cubbyhole")
 
@@ -190,9 +196,17 @@ class Store:
 class Secret:
     """A secret, which need not exist, with the token's rights at it.
 
-    Its reads ask for different things. `read` needs the right to the values. `look` falls back to the keys, and then to
-    the metadata. `outline` tries the keys first. A *use* is a read that the reports of unused secrets count; a masked read,
-    whose values the page does not show, is none.
+    Its reads differ in what they try, and in which order:
+
+        read          the values; raises if the token may not read them
+        look          the values, the keys, the metadata
+        outline       the keys, and then as `look`
+        comparable    as `look`, but raises if the token may read neither values nor keys
+
+    A *use* is a read that the reports of unused secrets count; a masked read is none.
+
+    `may` starts with the rights that the token's capabilities promise. A read that is denied anyway, as when it needs an
+    approval, clears its right in `may`.
     """
 
     def __init__(self, store: Store, name: str, permissions: Permissions) -> None:
@@ -225,7 +239,9 @@ class Secret:
     async def comparable(self, version: int = 0) -> Snapshot:
         """Return a version with its values, or else its keys. A denial names the missing rule."""
         found = await self.look(version)
-        return found if self.may.read or self.may.subkeys else await self.read(version, is_masked=True)
+        if self.may.read or self.may.subkeys:
+            return found
+        return await self.read(version, is_masked=True)  # This is sent for its denial.
 
     async def look(self, version: int = 0) -> Snapshot:
         """Return a version, by default the newest, through the path that shows the token most. This counts as no use.
@@ -278,6 +294,7 @@ class Secret:
         return bool(await self._first_name(f"{self.name}/"))
 
     async def _first_name(self, folder: str, after: str = "") -> list[str] | None:
+        # Returns a list with at most one name; None if the token may not list the folder.
         if not self.store.may_list(self.permissions, folder):
             return None
         try:
@@ -286,10 +303,11 @@ class Secret:
             return None
 
     async def change(self, before: Snapshot, data: Mapping[str, Any]) -> Reply:
-        """Save the data that follows a state, as a write or a patch; raises like `write`."""
+        """Save `data` in place of the version `before`, as a write or a patch; raises like `write`."""
         if not self.is_patched or (before.state == "missing" and self.may.create):
             return await self.write(data, before.version)
         patch = patch_between(before.data, data)
+        # In a patch, null deletes a key. So the patch is tried here, to see whether it really leads to `data`.
         if self.may.read and merge_patch(canonical(before.data), canonical(patch)) != canonical(data):
             raise InvalidRequest("your token may only patch this secret, and a patch cannot store null")
         return await self.write(patch, before.version, "PATCH")
@@ -337,7 +355,9 @@ async def _get(api: ApiClient, path: str, version: int = 0) -> dict[str, Any]:
 def _snapshot(about: dict[str, Any] | None, data: dict[str, Any] | None, *, are_values_known: bool) -> Snapshot:
     if about is None:
         return Snapshot("missing", version=0)
-    if data is None:  # The API has decided that a deletion is due; this node's clock may be behind.
+    if data is None:
+        # Unlike `state_of`, this does not compare `deletion_time` with the clock, which may be behind on this node. By
+        # sending no data, the API has already decided that the deletion is due.
         if about["destroyed"]:
             state = "destroyed"
         elif about["deletion_time"]:
@@ -371,7 +391,10 @@ def is_folder(name: str) -> bool:
 
 
 def just_before(name: str) -> str:
-    """Return the `after` of a listing that begins with a name."""
+    r"""Return the `after` of a listing that begins with a name.
+
+    A listing starts behind `after`, so this is a text that sorts just before the name: "da\U0010ffff" for "db".
+    """
     # UTF-8 has nothing between U+D7FF and U+E000.
     preceding_character = "\ud7ff" if name[-1] == "\ue000" else chr(ord(name[-1]) - 1)
     return name[:-1] + preceding_character + "\U0010ffff"

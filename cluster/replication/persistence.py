@@ -210,7 +210,7 @@ class Writer(Protocol):
 class InlineWriter(Writer):
     """A `Writer` without a thread, for logs in memory and for tests with virtual time.
 
-    The arguments are those of `ThreadWriter`, but every fault is permanent, even a full disk.
+    `ThreadWriter` explains the arguments. Here every fault is permanent, even a full disk.
     """
 
     def __init__(

@@ -349,7 +349,7 @@ class PasswordRotation(Rotation, ABC):
             await self._send(ctx, stored.next)
         except (InvalidRequest, NotSent) as error:  # This says nothing about the earlier call.
             # The system may have accepted the earlier call, whose change has yet to reach its replicas. A new leader cannot
-            # know that, and must not lose the mount's own password. So it waits much longer before it discards that one.
+            # know that. The mount's own password must not be lost, so for that account, every leader waits much longer.
             wait_ns = LATE_SECONDS * NANOSECONDS if self.is_root else 0
             can_still_arrive = now_ns < notes.settles_ns + wait_ns
             if valid and not can_still_arrive:  # The valid password is the current one, and stays.

@@ -64,7 +64,7 @@ class RememberedResponses:
 
     def compute(self, context: RequestContext, run: Callable[[RequestContext], Response | Later]) -> Response | Later:
         """Run the handler of a read. Keep its response if the data is JSON text, and `recall` can rebuild the rest."""
-        if not BUDGET.admits():  # Once the caches are full, only a random share of the responses is kept.
+        if not BUDGET.admits():  # Once the caches are nearly full, only a random share of the responses is kept.
             return run(context)
         view = context.view
         plan = context.plan

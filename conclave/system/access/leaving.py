@@ -75,7 +75,7 @@ async def revoke(
     if not is_dry and not is_self:
         await _perform(node, ctx, actions)
         reader = await refreshed(node, reader)
-    # A performed action has left the status "planned", so `_ordered` will skip the block if it is done.
+    # If the block was performed above, its status is no longer "planned", so `_ordered` skips it.
     actions += [each async for each in revocation.endings(reader, person)]
     await _note_other_logins(reader, person)
     locking_out: list[Action] = []

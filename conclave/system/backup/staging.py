@@ -183,7 +183,7 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
 
     Args:
         keyring: of the new state. The records are encrypted again with it, because its key terms can differ. At a
-            secondary's first load, so does the key that hashes names, so the records also get other storage keys.
+            secondary's first load, the key that hashes names differs, too, so the records get other storage keys.
     """
     keys = vault.serving_keys()
     old = keys.barrier

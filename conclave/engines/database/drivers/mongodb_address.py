@@ -109,7 +109,7 @@ class Address(Struct, frozen=True):
             each text into a file, and pass the path as that option.
         logins: to try in order, each with the stored password that it comes from.
         certificate_files: the paths of a client certificate and of its key, if they are apart.
-        is_exposed: whether the password goes to another machine without TLS, or without a check of its certificate.
+        is_exposed: whether the password goes to another machine without TLS, or with an unchecked certificate or host name.
     """
 
     url: str

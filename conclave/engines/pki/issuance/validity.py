@@ -35,7 +35,7 @@ def validity(
         ctx.warn("the role's not_before and not_after override those of the request")
     start = _start(role, fields, now)
     lifetime = _end(ctx, role, fields, now) - now
-    end = now + ctx.within_grant(lifetime)  # If a temporary grant permits this request, the certificate ends with it.
+    end = now + ctx.within_grant(lifetime)  # The certificate must not outlast a grant that permits this request.
     if issuer is not None and end > issuer.not_after:
         if not behavior or issuer.settings.leaf_not_after_behavior == "always_enforce_err":
             behavior = issuer.settings.leaf_not_after_behavior

@@ -37,7 +37,8 @@ LOSERS_MAX: Final = 50
 """The most rules without effect that an explanation names."""
 NEEDED: Final = {operation: operation.value for operation in Operation}
 _TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
-_NEVER_GUARDED: Final = "sys/control-group/"  # The routes for approvals need none, or each approval would need another.
+# The routes for approvals need no approval themselves. Otherwise, each approval would need another.
+_NEVER_GUARDED: Final = "sys/control-group/"
 _AT_DIRECTORIES: Final = frozenset({"list", "scan"})
 
 type _Rules = list[tuple[Policy, Rule]]
@@ -82,7 +83,7 @@ class Query(Struct, frozen=True):
     operation: Operation
     fill: Callable[[str], str | None] | None = None  # resolves the templates in a rule's path; see `Acl.compile`
     now_ns: int = 0  # the cluster's time
-    ahead_ns: int = 0  # `now_ns` minus the wall clock, by which rules expire
+    ahead_ns: int = 0  # `now_ns` minus the wall clock; the expiry of a rule is a date
     sudo_needed: bool = False
     parameters: dict[str, Any] = {}
     is_granted: bool = False  # the operation needs no capability

@@ -18,7 +18,7 @@ class StoreTiming(Struct, frozen=True):
 
     Attributes:
         lease_seconds: no node takes over before the head has been the same for this long. A follower whose connection to
-            the leader has just broken waits no longer than that.
+            the leader has just broken usually waits only this long after the break (`election.py`).
         silence_seconds: how long any other follower waits, from the leader's last sign of life.
         busy_heartbeat_seconds: between a leader's writes while it serves reads, or while a peer may suspect that it has died.
         idle_heartbeat_seconds: between its writes at other times; renewals are twice as frequent.

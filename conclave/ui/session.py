@@ -48,9 +48,8 @@ class Session(Struct, frozen=True, array_like=True):
     saved_seconds: float  # when the cookie was last replaced
     began_seconds: float = 0  # an open page compares it, to notice that another login has replaced its session
     cluster_name: str = ""
-    person: bytes = (
-        b""  # a digest of the entity's id, and so the same for all its logins; without an entity, of the token
-    )
+    # A digest of the entity's id, and so the same for all its logins. Without an entity, it is a digest of the token.
+    person: bytes = b""
 
     @property
     def left_seconds(self) -> int | None:

@@ -62,9 +62,8 @@ class Validation(Validator):
     def commit_encoded(self, batch: bytes, request_id: bytes, done: Settled) -> None:
         try:
             writes = _decode_batch(batch)
-        except (
-            msgspec.DecodeError
-        ):  # The batch is from another version. Its sender takes no verdicts as `REDO` for all.
+        except msgspec.DecodeError:
+            # The batch is from another version. Its sender gets no verdicts, and then treats each write as `REDO`.
             writes = []
         self.commit(writes, request_id, done, "standby")
 

@@ -27,7 +27,7 @@ LENGTH_MAX: Final = 512
 CHARSET_CHARACTERS_MAX: Final = 10_000
 """Limit of the characters in all rules of one policy."""
 _SPARE_BYTES: Final = 8
-"""`_below` draws this many bytes more than its bound needs, so that it almost never has to draw again."""
+"""`_below` draws about this many bytes more than its bound needs, so that it almost never has to draw again."""
 
 
 DIRECTORY: Final = "password-policy"

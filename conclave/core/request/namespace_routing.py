@@ -7,8 +7,8 @@ A client names the namespace in a header, in the leading segments of the path, o
 * Operations on a token or a lease from a namespace further down run there, and need permission there.
 
 Tokens, accessors and lease ids end in the id of their namespace. The root namespace has the empty id, and no such suffix.
-A namespace is *open* unless it or an ancestor is locked, sealed or being deleted. Each route of `sys/` declares with `Works`
-flags where it is served, and `Places` looks these flags up.
+`check_open` rejects a namespace if it or an ancestor is locked, sealed or being deleted. Each route of `sys/` declares with
+`Works` flags where it is served, and `Places` looks these flags up.
 """
 
 import re

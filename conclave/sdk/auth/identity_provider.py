@@ -133,9 +133,8 @@ class Provider(Copyable):
             Unavailable: the provider cannot be reached, or its response is invalid.
         """
         fetching = self._start_fetch()
-        await asyncio.wait(
-            [fetching]
-        )  # Unlike a plain `await`, this leaves the shared task running if we are cancelled.
+        # Unlike a plain `await`, this leaves the shared task running if the caller is cancelled.
+        await asyncio.wait([fetching])
         if fetching.cancelled():  # by `aclose`
             raise Unavailable("the settings of the identity provider have just been changed; try again")
         error = fetching.result()

@@ -1,8 +1,9 @@
 """A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know.
 
-A *login* is a user or a role of an auth method (`logins.py`). Its first use creates an *entity*, and an *alias* that links
-the two. The alias of a deleted user or AppRole stays with the entity, as a *retired* one. A *spelling* is a text that names a
-person, such as "userpass/kate". A `Reader` returns only the records that the client may see (`reader.py`).
+A *login* is a user or a role of an auth method (`logins.py`). Unless many share it, its first use creates an *entity*, and
+an *alias* that links the two. The alias of a deleted user or AppRole stays with the entity, as a *retired* one. A *spelling*
+is a text that names a person, such as "userpass/kate". A `Reader` returns only the records that the client may see
+(`reader.py`).
 """
 
 import re

@@ -59,7 +59,7 @@ class LogStream:
     """New lines of the log, until it is closed.
 
     Args:
-        watch: starts to deliver lines to a callback, in the logging thread. It returns the function that stops that.
+        watch: starts to deliver lines to a callback, each in the thread that logs it. It returns a function that stops that.
         level, form: the selected lines and their format.
         closed: called once at the end.
         authorize: raises if the client may no longer read the log.

@@ -502,9 +502,8 @@ def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
     The last share alone must not fetch the new shares, because it may be a leaked one. All entered shares together can fetch
     them too, because the client's token may end, or be lost together with the response.
     """
-    if (
-        not rekey.quorum
-    ):  # After a verification, the response has no shares. For the first recovery keys, none is stored.
+    if not rekey.quorum:
+        # After a verification, the response has no shares. For the first recovery keys, no response is stored.
         return {}
     return {_SENDER: _client_id(ctx), _QUORUM: rekey.quorum}
 

@@ -1,4 +1,8 @@
-"""The file descriptors of a process: how many its connections may take, and whether it has run out."""
+"""The file descriptors of a process: how many its connections may take, and whether it has run out.
+
+A process without a free descriptor cannot even accept a health check. So it holds a few *spare* files open, and closes them
+when it runs out. It finds that out by a *probe*, an attempt to open several more files. `capacity.py` probes periodically.
+"""
 
 import os
 import resource
@@ -11,7 +15,7 @@ RESERVED_MAX: Final = 2048
 """Within these bounds, a quarter of the limit is reserved for the log, audit devices, peers and external systems."""
 CONNECTIONS_MIN: Final = 16
 SPARE_FILES: Final = 8
-"""A process that cannot open this many files has run out. It holds as many, and then frees them for health checks."""
+"""The number of spare files. A probe fails unless the process can open as many again."""
 FAILED_PROBES_MIN: Final = 2
 """After one failed probe, closing idle connections may still help."""
 PASSED_PROBES_MIN: Final = 3
@@ -25,7 +29,8 @@ def current_limit() -> int:
 
 def connections_within(limit: int) -> int:
     """Return how many descriptors clients may take under a limit of open files."""
-    return max(CONNECTIONS_MIN, limit - min(max(limit // 4, RESERVED_MIN), RESERVED_MAX))
+    reserved = min(max(limit // 4, RESERVED_MIN), RESERVED_MAX)
+    return max(CONNECTIONS_MIN, limit - reserved)
 
 
 class Descriptors:
@@ -38,14 +43,15 @@ class Descriptors:
     def __init__(self) -> None:
         self.are_exhausted = False
         self._spare: list[int] = []
-        self._contrary_probes = 0
+        self._contrary_probes = 0  # the probes in a row whose result contradicts `are_exhausted`
 
     def probe(self) -> None:
-        """Open some files beyond the spare ones, and close them again."""
+        """Open some files beyond the spare ones, and close them again. If that fails, close the spare ones, too."""
         with suppress(OSError):
             while len(self._spare) < 2 * SPARE_FILES:
                 self._spare.append(os.open(os.devnull, os.O_RDONLY))
-        self._spare.sort()  # A lower limit leaves only the low numbers usable.
+        # Keep the lowest descriptors. If an operator lowers the limit, freeing a descriptor above it would not help.
+        self._spare.sort()
         has_failed = len(self._spare) < 2 * SPARE_FILES
         self.release(kept=0 if has_failed else SPARE_FILES)
         self._contrary_probes = 0 if has_failed == self.are_exhausted else self._contrary_probes + 1
@@ -54,6 +60,6 @@ class Descriptors:
             self._contrary_probes = 0
 
     def release(self, kept: int = 0) -> None:
-        """Close the spare files, until a probe passes."""
+        """Close all but `kept` of the spare files. The next probe that passes holds them again."""
         while len(self._spare) > kept:
             os.close(self._spare.pop())

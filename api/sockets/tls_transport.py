@@ -27,7 +27,7 @@ from typing import Any, Final, cast, override
 from conclave.formats.client_tls import cause_of
 
 PIECE_BYTES: Final = 8 * 1024
-"""The size that each of a connection's two buffers reaches."""
+"""The most data that OpenSSL gets at once. The buffers `_incoming` and `_outgoing` grow to about this size."""
 CLOSING_SECONDS_MAX: Final = 30.0
 """How long a client has to read more, or to close. Closing first could cause a reset that cuts the last response off."""
 ALERT_SECONDS_MAX: Final = 1.0
@@ -39,8 +39,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     """The protocol of a plain transport, and the transport of `protocol` once the handshake is complete.
 
     Args:
-        schedule: runs a step of the handshake, at once or later.
-        ended: called once, with the reason why the handshake has failed, or empty. The caller limits its time.
+        schedule: runs a step of the handshake, at once or later. A step processes the data of one `data_received`.
+        ended: called once, when the handshake ends: with the reason for its failure, or with "" for a success. This class
+            has no time limit for the handshake; the caller must set one.
     """
 
     _plain: asyncio.Transport
@@ -73,14 +74,15 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:
-        protocol, self._protocol = self._protocol, asyncio.Protocol()  # The two refer to each other.
+        # The protocol refers to this transport, so an empty one replaces it to break the reference cycle.
+        protocol, self._protocol = self._protocol, asyncio.Protocol()
         if self._closing is not None:
             self._closing.cancel()
         if self._is_established:
             protocol.connection_lost(exc)
         else:
             self._ended(self._failure)
-        del self._schedule, self._ended  # Their owner refers to the protocol, too.
+        del self._schedule, self._ended  # They close another cycle, because their owner refers to the protocol.
 
     @override
     def data_received(self, data: bytes) -> None:
@@ -107,7 +109,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._protocol.data_received(b"".join(records))
         if is_open:
             return
-        if self._is_half_closed:  # Nothing may follow `close_notify`.
+        # The client has sent `close_notify`.
+        if self._is_half_closed:  # It did so before this data, although nothing may follow `close_notify`.
             self.close_without_waiting()
             return
         has_pending_response = self.eof_received()
@@ -116,6 +119,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     @override
     def eof_received(self) -> bool:
+        # As in asyncio, the result True keeps the connection open for writing: the protocol has yet to send a response.
         self._is_half_closed = True
         return self._is_established and bool(self._protocol.eof_received()) and self._closing is None
 
@@ -145,9 +149,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._closing = asyncio.get_running_loop().call_later(ALERT_SECONDS_MAX, self.abort)
                 return
             finally:
-                is_silent = not self._outgoing.pending
+                has_sent_nothing = not self._outgoing.pending
                 self._flush()
-            if is_silent and not self._incoming.pending:
+            # The handshake is complete.
+            if has_sent_nothing and not self._incoming.pending:
                 self._acknowledge()
             self._is_established = True
             self._ended("")
@@ -211,7 +216,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             return
         self._abort_if_stalled(math.inf)  # This first check only starts the timer `_closing`.
         self._plain.resume_reading()
-        with suppress(ssl.SSLError):  # It reports that the client's `close_notify` is missing.
+        # `unwrap` writes the server's `close_notify`, and then raises if the client's has not arrived yet.
+        with suppress(ssl.SSLError):
             self._session.unwrap()
         self._flush()
         if self._is_half_closed:

@@ -1,11 +1,14 @@
-"""The log as seen by the core: the stored entries, followed by those that are not durable yet.
+"""The log as Raft's algorithm (`core.py`) sees it: the stored entries, followed by those that are not durable yet.
+
+The algorithm neither writes nor applies entries. It *hands them out* to the driver (`ready.py`), which confirms that work
+later.
 
 `Unstable` is the tail that the storage has not confirmed. It may begin before the end of the stored log; the next write then
 truncates the log there. `RaftLog` joins both, and tracks which entries are committed, handed out for applying, and applied.
 
 Rules: `applied <= applying <= committed <= last_index`, and the first three never decrease. Committed entries are never
-truncated. An append that matches but is shorter changes nothing. If this node's disk has lost acknowledged entries, that is
-`CorruptLog`.
+truncated. If the log already has all entries of a leader's message, the entries after them stay. If this node's disk has lost
+acknowledged entries, that is `CorruptLog`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -69,7 +72,10 @@ class Unstable:
         self.snapshot_in_progress = self.snapshot is not None
 
     def stable_to(self, index: int, term: int) -> None:
-        """Drop the entries that are stored, up to this one, unless it was replaced in the meantime."""
+        """Drop the entries up to `index`, which the storage has confirmed.
+
+        Nothing is dropped if the entry at `index` no longer has `term`: it was replaced while the storage was writing.
+        """
         if index < self.offset or self.term(index) != term:
             return
         del self.entries[: index + 1 - self.offset]
@@ -83,7 +89,7 @@ class Unstable:
             self.snapshot_in_progress = False
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Start again after a snapshot."""
+        """Replace everything here by a received snapshot; the next entry follows its index."""
         self.offset = snapshot.meta.index + 1
         self.offset_in_progress = self.offset
         self.entries = []
@@ -108,11 +114,15 @@ class Unstable:
 class RaftLog:
     """Storage and unstable tail as one log.
 
+    Args:
+        max_applying_bytes: the budget for entries that are handed out to be applied, but are not applied yet.
+        apply_unstable: whether a committed entry may be handed out to be applied before the storage has confirmed it.
+
     Attributes:
         committed: the highest index known to be held by a quorum.
         applying: the highest index handed out to be applied.
         applied: the highest index that was applied.
-        is_held: while set, no entries are handed out to be applied.
+        is_held: while set, no entries are handed out to be applied. The driver sets it for a repair of the node's state.
     """
 
     __slots__ = (
@@ -134,8 +144,8 @@ class RaftLog:
         self.committed = self.applying = self.applied = storage.first_index() - 1
         # A budget of 0 would never apply anything; one byte still allows one entry at a time.
         self._max_applying_bytes = max(max_applying_bytes, 1)
-        self._applying_bytes = 0
-        self._applying_paused = False
+        self._applying_bytes = 0  # the used part of that budget
+        self._applying_paused = False  # the budget has no room for the next entry; `applied_to` frees some
         self._apply_unstable = apply_unstable
         self.is_held = False
 
@@ -152,7 +162,7 @@ class RaftLog:
         return self.term(self.last_index())
 
     def term(self, index: int) -> int:
-        """Return the term of an entry, or of the one before the first.
+        """Return the term of an entry. That of the last compacted entry, just before `first_index`, is known too.
 
         Raises:
             Compacted: the entry is compacted.
@@ -219,8 +229,9 @@ class RaftLog:
         return self.last_index()
 
     def maybe_append(self, index: int, term: int, entries: Sequence[Entry], commit: int) -> int | None:
-        """Adopt a leader's entries after (index, term); return the last index that then matches, or None.
+        """Adopt a leader's entries, which follow the entry (index, term); return the last index that then matches.
 
+        The result is None if this log lacks the entry (index, term). `commit` is the leader's commit index.
         Only conflicting entries are replaced, and the commit index does not pass the last entry of this message.
 
         Raises:
@@ -248,7 +259,8 @@ class RaftLog:
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """Return the last entry at or before `index` whose term is at most `term` as (index, term).
 
-        Term 0 means unknown: the search left the readable part of the log.
+        After a rejected append, the follower and the leader each use this to skip entries that cannot match, instead of
+        trying one index after the other. Term 0 in the result means unknown: the search left the readable part of the log.
         """
         while index > 0:
             try:
@@ -301,12 +313,13 @@ class RaftLog:
         """Mark entries as handed out for applying."""
         self.applying = entries[-1].index
         self._applying_bytes += total_size(entries)
+        # If entries that could be applied are left over, the next one did not fit into the budget.
         self._applying_paused = (
             self._applying_bytes >= self._max_applying_bytes or self.applying < self._max_appliable_index()
         )
 
     def applied_to(self, index: int, size: int) -> None:
-        """Mark everything up to `index` as applied, with `size` bytes more than at the last call."""
+        """Mark everything up to `index` as applied. `size` is the `total_size` of the newly applied entries."""
         assert self.applied <= index <= self.committed, f"applied {index} of {self.applied}..{self.committed}"
         self.applied = index
         self.applying = max(self.applying, index)

@@ -10,7 +10,11 @@ the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_
 * A key of Vault or OpenBao that has no effect here causes a warning: `unsupported.py`.
 * Environment variables override files: `BAO_…`, then `VAULT_…`.
 
-`reader.py` reads them from files. Source: Vault's and OpenBao's documentation, "Configuration".
+`reader.py` reads the keys from files. `scripts/reference.py` builds the manual's reference from the descriptions, and from
+the first line of each block's docstring. An address that "may be a template" can use the functions of
+`address_templates.py`.
+
+Source: Vault's and OpenBao's documentation, "Configuration".
 """
 
 from collections.abc import Mapping
@@ -44,7 +48,8 @@ CEREMONIES: Final = {
     "rekey": "disable_unauthed_rekey_endpoints",
     "generate-root": "disable_unauthed_generate_root_endpoints",
 }
-"""The names in `enable_unauthenticated_access`, and the listener's key for each."""
+"""The operations that take key shares, by their names in `enable_unauthenticated_access`. Each value is the listener's key
+that overrides that setting."""
 
 type LogLevel = Literal["trace", "debug", "info", "warn", "error"]
 type LogFormat = Literal["standard", "json"]
@@ -69,7 +74,7 @@ class RetryJoin(Struct, frozen=True):
 
 
 class Storage(Struct, frozen=True):
-    """A `storage` block. Ask it these questions instead of testing its class.
+    """A `storage` block. Use its attributes and properties instead of testing its class.
 
     Attributes:
         name: its label, also shown by sys/seal-status.
@@ -555,8 +560,8 @@ class Initialize(Struct, frozen=True):
     """`initialize "NAME"`: requests that a new node sends to itself, by name. `server/self_init/` checks them."""
 
     name: str
-    requests: tuple[tuple[str, Mapping[str, Any]], ...] = ()
-    when: Any = True
+    requests: tuple[tuple[str, Mapping[str, Any]], ...] = ()  # the name and the keys of each `request` block
+    when: Any = True  # the condition for sending them, as written; `server/self_init/` evaluates it
 
     def __repr__(self) -> str:
         """Leave out the requests, which may contain passwords."""
@@ -738,9 +743,14 @@ class ServerConfig(Struct, frozen=True):
 
 
 def is_open(ceremony: str, listener: AnyListener, enabled: tuple[str, ...]) -> bool:
-    """Tell whether a listener serves one of `CEREMONIES` without a token, if these are `enabled` for the whole node."""
+    """Tell whether a listener serves one of `CEREMONIES` without a token.
+
+    `enabled` is the node's `enable_unauthenticated_access`. It decides unless the listener sets its own key.
+    """
     is_closed = getattr(listener, CEREMONIES[ceremony])
-    return ceremony in enabled if is_closed is None else not is_closed
+    if is_closed is None:
+        return ceremony in enabled
+    return not is_closed
 
 
 def listener_name(listener: Listener | UnixListener) -> str:
@@ -767,7 +777,8 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "RAFT_RETRY_JOIN_AS_NON_VOTER": "storage.retry_join_as_non_voter",
     "WORKERS": "workers",
 }
-"""Variables behind `BAO_` or `VAULT_`, and the key that each overrides. Of several for one key, the first counts."""
+"""Variables, without their prefix `BAO_` or `VAULT_`, and the key that each overrides. Of several for one key, the first
+counts."""
 ETCD_ENVIRONMENT: Final[Mapping[str, str]] = {
     "ETCD_ADDR": "address",
     "ETCD_API": "etcd_api",

@@ -20,6 +20,7 @@ from conclave.formats.text import clean_value, variable
 _PATH: Final = "/v1/traces"
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _PARENT_BASED: Final = "parentbased_"
+"""Before the name of a sampler, it lets the sampled flag in a client's `traceparent` header override the ratio."""
 _RATIOS: Final = {"always_on": 1.0, "always_off": 0.0, "traceidratio": None}
 """The share of traces that each sampler keeps; None if OTEL_TRACES_SAMPLER_ARG gives it."""
 _NUMBERS: Final = {r"OTEL_BSP_\w+": "0*[1-9][0-9]{0,9}", r"OTEL_\w+_(COUNT|LENGTH)_LIMIT": "[0-9]{1,10}"}
@@ -30,7 +31,8 @@ def complete_traces(block: Traces, environment: Mapping[str, str], warn: Callabl
     """Return the settings in effect; None if a variable turns traces off.
 
     Raises:
-        WrongValue: a key is invalid, or the variable of the endpoint or the headers. Others are ignored with a warning.
+        WrongValue: a key is invalid, or the variable of the endpoint or the headers. An invalid variable of the protocol or
+            the sampler is ignored with a warning.
     """
     if _is_turned_off(environment):
         return None
@@ -46,9 +48,9 @@ def complete_traces(block: Traces, environment: Mapping[str, str], warn: Callabl
         headers=_headers(block.headers, environment),
         sample_ratio=ratio if block.sample_ratio is None else block.sample_ratio,
         follow_clients=follows_clients if block.follow_clients is None else block.follow_clients,
-        tls_ca_file=block.tls_ca_file or _exporter_variable(environment, "CERTIFICATE")[1],
-        tls_cert_file=block.tls_cert_file or _exporter_variable(environment, "CLIENT_CERTIFICATE")[1],
-        tls_key_file=block.tls_key_file or _exporter_variable(environment, "CLIENT_KEY")[1],
+        tls_ca_file=block.tls_ca_file or _exporter_value(environment, "CERTIFICATE"),
+        tls_cert_file=block.tls_cert_file or _exporter_value(environment, "CLIENT_CERTIFICATE"),
+        tls_key_file=block.tls_key_file or _exporter_value(environment, "CLIENT_KEY"),
     )
     if settings.tls_key_file and not settings.tls_cert_file:
         raise WrongValue("tls_key_file needs tls_cert_file")
@@ -77,7 +79,13 @@ def _is_turned_off(environment: Mapping[str, str]) -> bool:
     return exporter.lower() == "none"
 
 
+def _exporter_value(environment: Mapping[str, str], name: str) -> str:
+    _, value = _exporter_variable(environment, name)
+    return value
+
+
 def _exporter_variable(environment: Mapping[str, str], name: str) -> tuple[str, str]:
+    """Return the full name and the value of the variable for traces, or else of that for all signals; empty if unset."""
     return variable(environment, f"OTEL_EXPORTER_OTLP_TRACES_{name}", f"OTEL_EXPORTER_OTLP_{name}")
 
 
@@ -127,14 +135,16 @@ def _checked(source: str, given: Mapping[str, str]) -> dict[str, str]:
 
 def _sampler(environment: Mapping[str, str], warn: Callable[[str], None]) -> tuple[float, bool]:
     """Return the ratio that the variables choose, and whether clients override it."""
-    sampler = variable(environment, "OTEL_TRACES_SAMPLER")[1].lower() or f"{_PARENT_BASED}always_on"
+    _, given = variable(environment, "OTEL_TRACES_SAMPLER")
+    sampler = given.lower() or f"{_PARENT_BASED}always_on"
     if sampler.removeprefix(_PARENT_BASED) not in _RATIOS:
         warn(f"OTEL_TRACES_SAMPLER is ignored: expected one of {', '.join(_RATIOS)}, with or without {_PARENT_BASED}")
         return 1.0, True
     ratio = _RATIOS[sampler.removeprefix(_PARENT_BASED)]
     if ratio is None:
-        with suppress(WrongValue):
-            ratio = number(variable(environment, "OTEL_TRACES_SAMPLER_ARG")[1] or 1)
+        with suppress(WrongValue):  # If the argument is not a number, the ratio stays None.
+            _, argument = variable(environment, "OTEL_TRACES_SAMPLER_ARG")
+            ratio = number(argument or 1)
     if ratio is None or not 0 <= ratio <= 1:
         warn("OTEL_TRACES_SAMPLER_ARG is ignored: expected a number between 0 and 1")
         ratio = 1.0

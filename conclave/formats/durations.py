@@ -27,12 +27,15 @@ _UNITS_NS: Final = {
     "d": 86_400 * NANOSECONDS,
 }
 _PART = re.compile(r"(\d*)(?:\.(\d*))?([^\d.]*)", re.ASCII)
-_USUAL = re.compile(r"(\d{1,5})([smh])", re.ASCII)
+"""The whole number, the fraction and the unit of one part. "1h1.5m" has the parts "1h" and "1.5m"."""
+_USUAL = re.compile(r"(?P<count>\d{1,5})(?P<unit>[smh])", re.ASCII)
+"""A shortcut for the most common form, such as "24h". With five digits at most, it cannot exceed `DURATION_NS_MAX`."""
 _NUMBER = re.compile(r"[+-]?(\d+)", re.ASCII)
 _DIGITS_MAX: Final = 18
+"""A whole number with more digits is invalid. Further digits of a fraction are ignored."""
 _STRICT_CHARACTERS_MAX: Final = 100
 _CHARACTERS_MAX: Final = 1000
-"""Each part of a duration takes a step of the parser."""
+"""Limits the parser's time, which grows with the number of parts."""
 
 
 def parse_duration_ns(text: str) -> int:
@@ -42,7 +45,7 @@ def parse_duration_ns(text: str) -> int:
         ValueError: the text is invalid; the message is Go's.
     """
     if usual := _USUAL.fullmatch(text):
-        return int(usual[1]) * _UNITS_NS[usual[2]]
+        return int(usual["count"]) * _UNITS_NS[usual["unit"]]
     text = clean_value(text)
     if len(text) > _CHARACTERS_MAX:
         raise ValueError(f"time: invalid duration of more than {_CHARACTERS_MAX} characters")
@@ -55,7 +58,7 @@ def parse_strict_duration_ns(text: str) -> int:
     has_greek_mu = "μ" in text
     if not text or len(text) > _STRICT_CHARACTERS_MAX or has_two_signs or has_greek_mu:
         raise ValueError(f'time: invalid duration "{text[:_STRICT_CHARACTERS_MAX]}"')
-    return _parse(text, _STRICT_CHARACTERS_MAX)
+    return _parse(text, digits_max=_STRICT_CHARACTERS_MAX)  # Only the length of the text limits its digits.
 
 
 def _parse(text: str, digits_max: int) -> int:
@@ -148,6 +151,7 @@ def format_short(seconds: float) -> str:
 
 
 def _decimal(value: int, unit: int) -> str:
+    # Returns value / unit without trailing zeros: 1500 and 1000 give "1.5". `unit` is a power of ten.
     whole, rest = divmod(value, unit)
     digits = len(str(unit)) - 1
     fraction = f"{rest:0{digits}d}".rstrip("0") if rest else ""

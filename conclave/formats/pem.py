@@ -19,12 +19,12 @@ lazy import tempfile
 
 from conclave.formats.text import TextError, decode_text
 
-_MARKER: Final = re.compile(r"-----(BEGIN|END) ([A-Z0-9 ]{1,64})-----")
+_MARKER: Final = re.compile(r"-----(?P<edge>BEGIN|END) (?P<label>[A-Z0-9 ]{1,64})-----")
 _LINE_CHARACTERS: Final = 64
 _DER_SEQUENCE: Final = re.compile(rb"\x30[\x80-\x84]")
 """The first bytes of DER and PKCS#12 files: a sequence whose length takes more than a byte."""
 _MFD_CLOEXEC: Final = 1  # memfd_create(2)
-_NEXT: Final = "; convert it with `openssl {command}`"
+_CONVERT_ADVICE: Final = "; convert it with `openssl {command}`"
 
 
 def certificates(content: bytes, source: str) -> str:
@@ -147,6 +147,7 @@ def der_of(block: str) -> bytes:
 
 
 def _first(content: bytes, source: str, kind: str, command: str) -> str:
+    # Returns the first object whose label ends with `kind`. `command` is as for `_missing`.
     for label, body in _blocks(content, source):
         if label.endswith(kind):
             return _written(label, body, source)
@@ -156,15 +157,16 @@ def _first(content: bytes, source: str, kind: str, command: str) -> str:
 def _blocks(content: bytes, source: str) -> Iterator[tuple[str, str]]:
     """Yield the label and body of each object."""
     if _DER_SEQUENCE.match(content):
-        return  # The caller's error names this form.
+        return  # A binary file has no PEM objects. `_missing` tells the user how to convert it.
     text = decode_text(content, source)
     for begin, end in pairwise(_MARKER.finditer(text)):
-        if (begin[1], end[1], begin[2]) == ("BEGIN", "END", end[2]):
-            yield begin[2], text[begin.end() : end.start()]
+        if begin["edge"] == "BEGIN" and end["edge"] == "END" and begin["label"] == end["label"]:
+            yield begin["label"], text[begin.end() : end.start()]
 
 
 def _written(label: str, body: str, source: str) -> str:
     """Return an object in OpenSSL's form."""
+    # PKCS #8 marks an encrypted key in the label. OpenSSL's older form has the header "Proc-Type: 4,ENCRYPTED" in the body.
     if label.endswith("PRIVATE KEY") and (label.startswith("ENCRYPTED") or "ENCRYPTED" in body):
         raise TextError(
             source, "this private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`, mode 0600"
@@ -178,10 +180,12 @@ def _written(label: str, body: str, source: str) -> str:
 
 
 def _missing(content: bytes, wanted: str, command: str) -> str:
+    # Returns why the content lacks the wanted object. `command` has the arguments of `openssl` that convert it from DER.
     if not content.strip():
         return f"empty; expected a {wanted} in PEM form"
     if _DER_SEQUENCE.match(content):
-        return f"this is DER or PKCS#12 (binary); expected a {wanted} in PEM form{_NEXT.format(command=command)}"
+        advice = _CONVERT_ADVICE.format(command=command)
+        return f"this is DER or PKCS#12 (binary); expected a {wanted} in PEM form{advice}"
     if b"-----BEGIN" in content and b"-----END" not in content:
         return f"truncated: the end of a {wanted} is missing"
     return f"contains no {wanted} in PEM form"

@@ -1,5 +1,7 @@
 """Opens a Raft snapshot of Vault or OpenBao, and yields the records for the server in clear. Nothing is written to disk.
 
+The *source* is the cluster that has saved the snapshot, and the *server* is the Conclave that imports it. The steps are:
+
 snapshot = Snapshot(archive)                     checks the file, and finds the records with the keys
 snapshot.unseal(ShareSeal(shares, threshold))    checks that the file is the source's own
 snapshot.open_namespaces(shares_of)              asks for the shares of namespaces with their own seal
@@ -27,7 +29,7 @@ from conclave.migration.shares import ShareSeal
 from conclave.storage.barrier.keyring import KEY_BYTES
 
 KEPT_BYTES_MAX: Final = 32 << 20
-"""Of the records about namespaces and keys, which stay in memory: about 30,000 namespaces."""
+"""Limit of the records about namespaces and keys, which stay in memory: about 30,000 namespaces."""
 ENTRY_BYTES: Final = 200
 AREA_BYTES: Final = 500
 """What Python needs for an entry, and for an area, besides their content."""
@@ -38,6 +40,8 @@ _CHILDREN: Final = "core/namespaces/"
 _CLUSTER: Final = "core/cluster/local/info"
 _OPENBAO_MARKS: Final = ("core/root-key", "core/mounts/")
 _KEPT: Final = (SEAL_CONFIG, ROOT_KEY, KEYRING, _CLUSTER, _CHILDREN)
+"""The starts of the paths, within an area, whose records the first pass keeps in memory."""
+# The next three are each the reason and the remedy of a `LeftOut`, an item of the import's report.
 _SKIPPED: Final = (
     "-skip-namespace leaves out this namespace and those below it, so Conclave will not revoke their leases",
     "revoke them on the old server, and create again what you need",
@@ -62,7 +66,7 @@ class _Cluster(Struct, frozen=True):
 class _Namespace(Struct, frozen=True):
     id: str
     path: str
-    tainted: bool = False
+    tainted: bool = False  # the source was creating or deleting it
     manually_sealed: bool = False
 
 
@@ -86,10 +90,10 @@ class Snapshot:
 
     def __init__(self, archive: Archive, on_progress: Callable[[], None] = lambda: None) -> None:
         self._archive = archive
-        self._kept: dict[str, bytes] = {}
+        self._kept: dict[str, bytes] = {}  # the records of `_KEPT`, as the file has them, by their whole paths
         self._areas: dict[str, _Area] = {}  # by their prefixes
         self._keyrings: dict[str, Keyring] = {}  # of each area that is sent
-        self._dropped: set[str] = set()  # the records of the namespaces that are left out
+        self._dropped: set[str] = set()  # the path of the record `core/namespaces/UUID` of each skipped namespace
         self._namespace_keys: dict[str, NamespaceKey] = {}
         self._left_out: list[LeftOut] = []
         self._product = "vault"
@@ -142,6 +146,8 @@ class Snapshot:
             skipped: paths like "team/app/", which are left out with everything below them.
         """
         found: set[str] = set()
+        # The prefix and the path of each namespace with a keyring, the root first. The loop appends the children, and so
+        # visits them too.
         opened = [("", "")]
         unvisited = self._areas.keys() - {""}
         for prefix, path in opened:
@@ -168,7 +174,11 @@ class Snapshot:
         return found
 
     def _keyring_of(self, namespace: _Namespace, area: str, parent: Keyring, shares_of: SharesOf) -> Keyring:
-        """Return a namespace's keyring: its parent's, unless it has a seal. Then it gets a new key under its old shares."""
+        """Return a namespace's keyring, which is its parent's unless it has its own seal.
+
+        For a namespace with a seal, also generate the key that it will have in Conclave, for `header`. That key is wrapped
+        so that the old shares still unseal the namespace.
+        """
         if area + SEAL_CONFIG not in self._kept:
             return parent
         config = parsed(self._decrypted(parent, area + SEAL_CONFIG), SealConfig, SEAL_CONFIG)
@@ -206,11 +216,11 @@ class Snapshot:
         )
 
     def records(self) -> Iterator[tuple[str, bytes]]:
-        """Yield the records for the server, in order. It ends without an error only if the file is still the checked one."""
+        """Yield the records for the server, in order. If the file has changed since its check, the iteration raises."""
         for path, value in self._archive.entries():
             area, inner = _split(path)
             keyring = self._keyrings.get(area)
-            if keyring is None:
+            if keyring is None:  # The area is left out.
                 continue
             if is_sent(inner) and path not in self._dropped:
                 yield path, keyring.decrypt(path, value)

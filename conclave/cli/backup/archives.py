@@ -1,4 +1,8 @@
-"""The archives of a cluster, as the routes of `snapshot-auto` show them."""
+"""Reads the settings and the status of a cluster's archives from the routes of `snapshot-auto`, for the `backup` commands.
+
+An *archive* is a continuous backup in a bucket or directory. It has *bases*, which are snapshots, and the log entries that
+follow them. In its status, `newest_time` is the latest time that it can restore; it is empty until the first base is written.
+"""
 
 import time
 from pathlib import Path
@@ -11,7 +15,7 @@ CONFIG: Final = "sys/storage/raft/snapshot-auto/config"
 STATUS: Final = "sys/storage/raft/snapshot-auto/status"
 POLL_SECONDS: Final = 0.5
 POLLS_MAX: Final = 120
-"""After a minute, the first base of a large state is left to `backup status`."""
+"""The first base of a large state may take longer than this minute. The operator then checks it with `backup status`."""
 NO_ARCHIVE: Final = "This cluster has no archive. Set one up with `conclave backup enable`."
 
 
@@ -34,7 +38,7 @@ def status_of(call: Call, name: str) -> dict[str, Any]:
 
 
 def first_status_of(call: Call, name: str) -> dict[str, Any]:
-    """Return the status, if possible once it has a base or a fault."""
+    """Wait until an archive has a base or has stopped running, for `POLLS_MAX` polls at most; return its last status."""
     for _ in range(POLLS_MAX):
         status = status_of(call, name)
         if status["newest_time"] or status["state"] != "running":
@@ -44,12 +48,13 @@ def first_status_of(call: Call, name: str) -> dict[str, Any]:
 
 
 def is_followed(call: Call, status: dict[str, Any]) -> bool:
-    """Whether an archive is paused only because this cluster is a secondary, which reads it."""
+    """Whether an archive is paused only because this cluster is a DR secondary, which reads it. That is no fault."""
     is_candidate = status["state"] == "paused" and "DR secondary" in status["reason"]
     return is_candidate and _read(call, "sys/replication/dr/status")["mode"] == "secondary"
 
 
 def _read(call: Call, path: str) -> dict[str, Any]:
+    # The command needs the data itself, so the response must not be a wrapping token, whatever `-wrap-ttl` says.
     return dict(call.client.needing_results().replaced(wrap_ttl="").fetch("GET", path)["data"])
 
 

@@ -1,7 +1,10 @@
 """The values that an application got from a `.env` file, with their references expanded. Pure.
 
-Where Docker Compose and bash agree, that is the value. Where they differ, or the file alone does not decide, the key gets a
-warning. No command is run, and the environment of this process is never read.
+A *reference* is `$NAME`, `${NAME}`, or a form with an operator such as `${NAME:-default}`. The application may have got its
+variables through Docker Compose or through bash, which read some text differently. Where the two agree, that is the value.
+Where they differ, or the file alone does not decide, the key gets a warning. No command is run, and the environment of this
+process is never read. `formats/dotenv.py` splits the file into assignments.
+
 Sources: Docker's pages on the syntax of `.env` files and on interpolation; the bash manual, "Shell Parameter Expansion".
 """
 
@@ -12,9 +15,9 @@ from conclave.formats.dotenv import PIECES, Assignment, assignments, has_doubled
 from conclave.formats.text import FILE_BYTES_MAX, TextError
 
 DEPTH_MAX: Final = 16
-"""Of defaults within defaults."""
+"""Limit of nested references, as in `${A:-${B:-default}}`."""
 EXPANDED_CHARACTERS_MAX: Final = FILE_BYTES_MAX
-"""Of all references together; each line can double the text of the one before."""
+"""Limit of the text of all references together. Without it, each line could double the one before, as `B=$A$A` does."""
 
 _NAME: Final = r"[A-Za-z_][A-Za-z0-9_]*"
 _TOKEN: Final = re.compile(
@@ -95,10 +98,10 @@ class EnvFile:
         self._expanded_count = 0
         for each in assignments(text, source):
             warnings = _quoting_warnings(each)
-            is_only_comment = "#" in each.rest and not each.quote and not each.text
+            is_only_comment = "#" in each.rest and not each.quote and not each.text  # KEY= # comment
             if is_only_comment or not _PLAIN_REST.fullmatch(each.rest):
                 warnings.add(_END)
-            if each.quote == PIECES:
+            if each.quote == PIECES:  # adjacent quoted parts, such as 'a'"b", in which nothing expands
                 value = joined_pieces(each.text)
             elif each.quote == "'":
                 value = unescaped(each.text, each.quote)
@@ -136,7 +139,7 @@ class _Expansion:
         self.warnings: set[str] = set()
         self._file = file
         self._line = line
-        self._tokens = _TOKEN.finditer(line.text)
+        self._tokens = _TOKEN.finditer(line.text)  # Nested calls of `read_word` all advance this one iterator.
 
     def read_word(self, depth: int) -> _Word:
         """Read to the end of the line; within a reference, to its closing brace. `depth` counts the open references."""
@@ -159,14 +162,22 @@ class _Expansion:
         return _Word("".join(parts), None)
 
     def _read_choice(self, start: re.Match[str], depth: int) -> str:
-        """Return the value of `${NAME-default}`, `${NAME+alternative}` or `${NAME?error}`; after ":", empty is unset."""
+        """Return the value of a reference with an operator; `start` is its token up to the operator.
+
+            reference       if NAME is set    otherwise
+            ${NAME-word}    its value         word
+            ${NAME+word}    word              empty
+            ${NAME?word}    its value         the reference as text, with a warning
+
+        With ":" before the operator, an empty variable counts as not set.
+        """
         line = self._line
         values = self._file.values
         name = start["braced"]
         operator = start["operator"]
         word = self.read_word(depth + 1)
         is_set = bool(values.get(name)) if operator.startswith(":") else name in values
-        if word.end is None:
+        if word.end is None:  # The closing brace is missing.
             self.warnings.add(_SHELL)
             return unescaped(line.text[start.start() :], line.quote)
         if operator.endswith("?") and not is_set:

@@ -18,20 +18,23 @@ class Plan(Struct, frozen=True):
         engine, declaration, arguments: the handler and the values of its path's placeholders; None if there is none.
         location: the mount, and the path in it.
         info: what the engine may know of the mount.
-        rejection: creates the rejection for permitted clients, if the request cannot be served.
+        rejection: creates the error, if the request cannot be served. Only a client that passes authorization gets it.
         writes: whether only the leader can serve it.
-        only_creates: whether it writes only if the named record does not exist; checked after the token, so that invalid
-            tokens learn nothing.
+        only_creates: whether it writes only if the named record does not exist, as transit's `encrypt` creates a missing key.
+            `writes` is then False. The record is looked up after the token is checked, so that invalid tokens learn nothing.
         times: receives the duration of such requests.
         is_local: whether it concerns the addressed node itself.
         is_authenticated: whether it needs a token. Paths that do not exist need one, too, so that nobody can probe for them.
-        may_leave: whether a request without a namespace header may still belong to another namespace. Its path matches no
-            mount, and so may start with a namespace; or its token or lease decides, as for `auth/token/lookup-self`.
+        is_costly: whether its handler writes, and computes for much longer than a read takes (`Engine.costly`).
+        is_preparable: whether a worker or a standby may prepare the write (`Engine.preparable`).
+        may_leave: whether a request without a namespace header may still belong to another namespace than the root. That is
+            so if its path matches no mount, and thus may start with a namespace's name. It is also so if its token or lease
+            decides the namespace, as for `auth/token/lookup-self`.
         lacks_engine: whether this node cannot use the mount's engine. That may change, so such a plan is not cached.
-        is_loading: whether the request should wait for that engine, and be planned again.
+        is_loading: whether the request should wait until the mount's engine is loaded, and then be planned again.
         target: the path for policies, if rules can spell it in other ways.
         version: of the engine, if it has a handler.
-        may_have_effects: even as a read, because it belongs to `sys/` or calls an external system.
+        may_have_effects: whether even a read may have an effect, because it belongs to `sys/` or calls an external system.
     """
 
     engine: Engine | None
@@ -45,8 +48,8 @@ class Plan(Struct, frozen=True):
     times: Times | None = None
     is_local: bool = False
     is_authenticated: bool = True
-    is_costly: bool = False  # see `Engine.costly`
-    is_preparable: bool = False  # see `Engine.preparable`
+    is_costly: bool = False
+    is_preparable: bool = False
     may_leave: bool = False
     lacks_engine: bool = False
     is_loading: bool = False
@@ -56,13 +59,13 @@ class Plan(Struct, frozen=True):
 
     @property
     def may_change_outside(self) -> bool:
-        """Whether its coroutine may change an external system. Logins only ask one."""
+        """Whether its coroutine may change an external system. A login, which needs no token, only queries that system."""
         if self.engine is None or self.engine.only_reads_outside:
             return False
         return self.writes and self.is_authenticated and self.engine.calls_outside
 
     def outside_seconds(self, request: Request) -> float:
-        """Return how long a request may wait for external systems; 0 if its operation calls none."""
+        """Return how long a request may wait for external systems or for a person; 0 if its operation waits for neither."""
         if self.engine is None or self.declaration is None:
             return 0
         if self.engine.calls_outside or self.declaration.calls_outside:

@@ -8,7 +8,10 @@
 A document is HCL or JSON, possibly in base64. The parser is pure and strict: unknown keys and capabilities are errors, with
 Vault's messages.
 
-Vault's words for features that this server lacks are stored if they only grant something, and rejected if they restrict.
+Vault's language has keys and capabilities for features that this server lacks. One that only grants something is accepted.
+One that restricts a rule is rejected (`_RESTRICTIONS`), because without it the rule would grant more than it says.
+
+A document is stored with its *packed rules*: the parsed rules as compressed JSON, so that its first use needs no parser.
 
 Source: Vault's page "Policies"; features measured on a real server.
 """
@@ -35,7 +38,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 
 POLICY_BYTES_MAX: Final = VALUE_BYTES_MAX
-"""Limit of a document together with its packed rules, which add a tenth to a usual one."""
+"""Limit of a document together with its packed rules, which usually add a tenth to its size."""
 POLICY_CHARACTERS_MAX: Final = POLICY_BYTES_MAX
 """Limit of a document alone."""
 RULES_MAX: Final = 22_000
@@ -53,7 +56,9 @@ SECONDS_DIGITS_MAX: Final = 11
 CAPABILITIES: Final = frozenset(
     {"create", "read", "update", "patch", "delete", "list", "scan", "recover", "subscribe", "sudo", "deny"}
 )
-_PLAIN_CAPABILITIES: Final = tuple(CAPABILITIES - {"deny", "recover", "subscribe"})  # A set would reject nested lists.
+# For `_plain_grant`. It is a tuple because a document may have a list among its capabilities, and looking a list up in a set
+# would raise TypeError.
+_PLAIN_CAPABILITIES: Final = tuple(CAPABILITIES - {"deny", "recover", "subscribe"})
 _RESTRICTIONS: Final = {
     "list_scan_response_keys_filter_path": "listings are not filtered",
     "mfa_methods": "second factors are checked at login only; see identity/mfa/login-enforcement",
@@ -120,7 +125,10 @@ def rules_of(text: str, *, allows_colons: bool = False) -> tuple[Rule, ...]:
 
 
 def policy_of(name: str, text: str, rules: tuple[Rule, ...], expires_ns: int = 0) -> Policy:
-    """Return the policy of a document whose rules are already parsed."""
+    """Return the policy of a document whose rules are already parsed.
+
+    Release 0.6.0 stored each grant of `conclave access grant` as a document. `with_grant` recognises those.
+    """
     return with_grant(Policy(name, rules, expires_ns), text)
 
 
@@ -137,7 +145,7 @@ def check_size(rules: Sequence[Rule], packed_rules: bytes) -> None:
     """Raise `InvalidRequest` if the first use of a stored policy would delay other requests."""
     if len(rules) > RULES_MAX:
         raise InvalidRequest(f"a policy has at most {RULES_MAX} rules; {_SPLIT}")
-    if not packed_rules:
+    if not packed_rules:  # `pack_rules` has found the text and the rules too large for one record.
         raise InvalidRequest(
             f"a policy and its compiled rules have at most {POLICY_BYTES_MAX} bytes together; {_SPLIT}"
         )
@@ -150,6 +158,7 @@ def pack_rules(text: str, rules: tuple[Rule, ...]) -> bytes:
 
 
 def unpack_rules(packed: bytes) -> tuple[Rule, ...]:
+    """Return the rules in a result of `pack_rules`. To save memory, equal sets in them are replaced by one shared set."""
     rules = _decode_rules(zlib.decompress(packed))
     for rule in rules:
         structs.force_setattr(rule, "capabilities", _one_of_each(rule.capabilities))
@@ -203,9 +212,11 @@ def parse_rule(block: hcl.Item) -> Rule:
         _reject(path, block, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
     is_denied = "deny" in rule.capabilities
     if is_denied:  # A denial overrides the rule's other capabilities.
+        # With an `expiration` of 0 or before 1970, the denial stays in force; `rules.py` explains these two constants.
         expires_ns = ZERO_DENIAL_NS if rule.expires_ns == ZERO_TIME_NS else rule.expires_ns
         rule = structs.replace(rule, capabilities=frozenset({"deny"}), expires_ns=expires_ns)
     control_group = _control_group(path, items, is_denied=is_denied)
+    # A subscription cannot wait for an approval. So a rule that demands one for `subscribe` grants no events.
     if control_group is not None and control_group.guards_events:
         rule = structs.replace(rule, capabilities=rule.capabilities - {SUBSCRIBE}, event_types=frozenset())
     return structs.replace(rule, control_group=control_group)
@@ -267,7 +278,10 @@ def _as_written(path: str, items: Sequence[hcl.Item], line: int) -> Rule:
 
 
 def _plain_grant(body: hcl.Object) -> frozenset[str] | None:
-    """Return the capabilities of the most common rule, which has only those that need no further checks."""
+    """Return the capabilities of a block that has nothing but a list of `_PLAIN_CAPABILITIES`; None for any other block.
+
+    Most blocks are like that, and `parse_rule` skips its further checks for them.
+    """
     if len(body.items) != 1 or body.items[0].key != "capabilities":
         return None
     values = body.items[0].value
@@ -280,7 +294,7 @@ def _control_group(path: str, items: Sequence[hcl.Item], *, is_denied: bool) -> 
     try:
         return parse_control_group(blocks) if blocks else None
     except hcl.HclError as error:
-        if is_denied:  # Vault does not look at it, and no request can reach it.
+        if is_denied:  # Vault ignores an invalid control group in a `deny` rule, and no request can reach that group.
             return NO_FACTORS
         problem = f"control_group on line {error.line}: {error.problem}"
         _reject(path, hcl.Item(blocks[0].key, blocks[0].labels, blocks[0].value, error.line), problem)
@@ -345,8 +359,8 @@ def _one_of_each(capabilities: tuple[str, ...] | frozenset[str]) -> frozenset[st
 def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
     """Parse `{ "name" = ["value", …] }`; names are case-insensitive.
 
-    If two names differ only in case, their lists are combined; if only one is empty, the stricter one applies, because an
-    empty list denies or allows every value.
+    If two names differ only in case, their lists are combined. An empty list stands for every value, so if only one is
+    empty, the stricter one applies: the empty list in `denied_parameters`, and the other list in `allowed_parameters`.
     """
     objects = item.value if isinstance(item.value, list) else [item.value]
     found: dict[str, list[Scalar]] = {}
@@ -360,7 +374,7 @@ def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
             is_everything = item.key == "denied_parameters" and not (before and values)
             if is_everything:
                 found[name] = []
-            elif before is values:
+            elif before is values:  # The name occurs for the first time.
                 found[name] = values
             else:
                 found[name] = [*before, *values]

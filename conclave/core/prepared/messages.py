@@ -1,4 +1,14 @@
-"""A prepared write, and the leader's verdicts on a batch. Only programs with the same `rules_id` exchange them."""
+"""The messages of prepared writes: what a worker or a standby sends to the leader, and the leader's verdicts on a batch.
+
+A write depends on more than the records in its read set: also on the program's version, the key term, the default lifetimes
+and the audit devices. `rules_id` is a hash of these inputs. The leader accepts a write only if it has the leader's own hash.
+
+A handler may also need data from a *resource*, an object that a mount keeps in the leader's memory, such as an identity
+provider with its public keys. The preparing process then *borrows* a `Copy`: a `Substitute` with that data, and its version
+(`sdk/connectors/resources.py`). `encode_copy` and `decode_copy` are the message for that.
+
+`preparer.py` creates the writes, and `core/node/validation.py` checks them.
+"""
 
 from collections.abc import Sequence
 from enum import IntEnum
@@ -36,13 +46,15 @@ class PreparedWrite(Struct, array_like=True, gc=False):
     puts: list[tuple[bytes, bytes]]
     deletes: list[bytes]
     events: list[bytes]
-    encryptions: int
+    encryptions: int  # how many it has made; they count towards the limit of the barrier's key
     login: tuple[str, str] | None  # the mount's accessor and the user's name, if failed logins lock that name
     borrowed: list[tuple[str, str, bytes]]  # the mount's id, name and version of each copied resource
-    plugin: tuple[bool, str, str] | None  # whether it is an auth method, its key and its version
+    plugin: (
+        tuple[bool, str, str] | None
+    )  # whether it is an auth method, its key and its version; None for a built-in engine
     tokens: list[tuple[str, ...]]  # labels of created tokens, for the metrics
-    records: RecordPair | None
-    lease_counts: list[CountChange] = []
+    records: RecordPair | None  # None if the request is not audited
+    lease_counts: list[CountChange] = []  # for the lease-count quotas, which the leader checks
 
 
 class Verdict(IntEnum):
@@ -64,13 +76,18 @@ def rules_id(barrier: Barrier, limits: Limits, devices: Sequence[AuditDevice], c
     """Return a keyed hash of the inputs of a write that are not records. A sealed node cannot compute it."""
     versions = (conclave.__version__, PROTOCOL, cluster_version)
     lifetimes = (limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
+    # The options about a device's file may differ between nodes, so they are left out.
     shared = (structs.replace(each, options=without_file(each.options)) for each in devices)
     rules = (versions, barrier.keyring.active, lifetimes, sorted(map(_encode, shared)))
+    # `child_key` serves as the keyed hash here. It returns its first argument, followed by the hash.
     return barrier.child_key(_RULES, _encode(rules)).removeprefix(_RULES)
 
 
 def encode_copy(copy: Copy | None) -> bytes:
-    """Return the message for a copy; empty if there is none, or if JSON cannot hold it."""
+    """Return the message for a copy; empty if there is none, or if JSON cannot hold it.
+
+    It is a JSON array of the substitute's class, the resource's settings, the version and the substitute.
+    """
     try:
         return b"" if copy is None else json.encode((repr(type(copy.thing)), *copy))
     except TypeError:
@@ -78,7 +95,10 @@ def encode_copy(copy: Copy | None) -> bytes:
 
 
 def decode_copy(message: bytes, settings_type: type[Struct]) -> Copy | None:
-    """Return the copy in a message, if it has one. The sender can only choose among the imported substitutes."""
+    """Return the copy in a message; None if the message is empty or invalid.
+
+    The class that it names must be a subclass of `Substitute` that this process has already imported.
+    """
     kinds = {repr(each): each for each in Substitute.__subclasses__()}
     try:
         kind, settings, version, thing = json.decode(message, type=tuple[str, Raw, bytes, Raw])

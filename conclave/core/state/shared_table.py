@@ -1,4 +1,8 @@
-"""A table in memory with one limit for many owners: when it is full, the largest owner loses its oldest entry. Pure."""
+"""A table in memory with one limit for many owners: when it is full, the largest owner loses its oldest entry. Pure.
+
+`core/login/` keeps failed logins in such tables, with an auth mount or a namespace as the *owner*. So a flood of logins at
+one mount pushes out that mount's own entries, and not those of a mount with fewer.
+"""
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
@@ -37,7 +41,8 @@ class SharedTable[K: Hashable, V]:
         self._count += 1
         if self._count > self._entries_max:
             largest = max(self._by_owner, key=lambda each: len(self._by_owner[each]))
-            self.remove(largest, next(iter(self._by_owner[largest])))
+            oldest_key = next(iter(self._by_owner[largest]))
+            self.remove(largest, oldest_key)
 
     def remove(self, owner: str, key: K) -> None:
         """Remove an entry, if it exists."""

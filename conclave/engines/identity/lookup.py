@@ -1,4 +1,8 @@
-"""lookup: finds an entity or a group by its id, name or alias. Without a match, the response is empty, not an error."""
+"""lookup: finds an entity or a group by its id, name or alias. Without a match, the response is empty, not an error.
+
+A lookup shows what a read of the entity or group would show. So `check_guards` rejects it if a rule of the client restricts
+that read, for example with a `deny` or an approval (`core/context/equivalents.py`).
+"""
 
 from typing import Annotated
 
@@ -50,7 +54,7 @@ class LookupOperations(Engine):
         if body.alias_name and not body.alias_mount_accessor:
             raise InvalidRequest("'alias_mount_accessor' must be supplied with 'alias_name'")
         entities = Entities(ctx)
-        entity = _found(entities, body)
+        entity = _found_entity(entities, body)
         if entity is None:
             return Response()
         check_guards(ctx, f"identity/entity/id/{entity.id}", Operation.READ)
@@ -79,10 +83,11 @@ def _found_group(groups: Groups, body: Lookup) -> Group | None:
         return groups.find_named(body.name)
     aliases = groups.aliases
     alias = aliases.find(body.alias_id) if body.alias_id else aliases.named(body.alias_mount_accessor, body.alias_name)
+    # In the alias of a group, `entity_id` is the group's id.
     return None if alias is None else groups.find(alias.entity_id)
 
 
-def _found(entities: Entities, body: Lookup) -> Entity | None:
+def _found_entity(entities: Entities, body: Lookup) -> Entity | None:
     if body.id:
         return entities.find(body.id)
     if body.name:
@@ -90,7 +95,9 @@ def _found(entities: Entities, body: Lookup) -> Entity | None:
     store = entities.store
     accessor = body.alias_mount_accessor
     name = body.alias_name
-    if all(each.name != name for each in store.names.spellings(accessor, name)):
+    # An alias with exactly this name wins. Without one, the mount may know the user in another case: "kate" for "Kate".
+    has_exact_alias = any(each.name == name for each in store.names.spellings(accessor, name))
+    if not has_exact_alias:
         name = known_spelling(entities.ctx.view, accessor, name, is_id=False)
     alias = store.alias(body.alias_id) if body.alias_id else store.alias_named(accessor, name)
     return None if alias is None else entities.find(alias.entity_id)

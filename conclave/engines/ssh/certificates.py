@@ -50,7 +50,8 @@ class Signer:
 
     def __init__(self, private: PrivateKey) -> None:
         public = parse_public(public_line(private))
-        self._last_fields = _string(b"") + _string(public.blob)  # the first one is reserved
+        # Before its signature, each certificate has an empty reserved field, and the authority's public key.
+        self._last_fields = _string(b"") + _string(public.blob)
         self._algorithms = _algorithms(private, public.kind.name)
         self.is_slow = isinstance(private, rsa.RSAPrivateKey)
 
@@ -62,12 +63,14 @@ class Signer:
         """
         if algorithm not in self._algorithms:
             raise InvalidRequest(f"the role's algorithm_signer {algorithm} needs an RSA issuer")
-        algorithm, sign = self._algorithms[algorithm]
+        signature_name, sign = self._algorithms[algorithm]
         name = key.kind.name.removesuffix("@openssh.com") + "-cert-v01@openssh.com"
+        # A key's blob starts with the name of its type, after four bytes of length. A certificate has only the rest.
+        key_fields = key.blob[4 + len(key.kind.name) :]
         fields = (
             _string(name.encode()),
             _string(nonce),
-            key.blob[4 + len(key.kind.name) :],
+            key_fields,
             struct.pack(">QI", serial, _HOST if grant.is_host else _USER),
             _string(key_id.encode()),
             _string(b"".join([_string(principal.encode()) for principal in grant.principals])),
@@ -77,12 +80,12 @@ class Signer:
             self._last_fields,
         )
         content = b"".join(fields)
-        signature = _string(algorithm.encode()) + _string(sign(content))
+        signature = _string(signature_name.encode()) + _string(sign(content))
         return f"{name} {base64_text.encode(content + _string(signature))}\n"
 
 
 def _algorithms(private: PrivateKey, key_name: str) -> Mapping[str, tuple[str, Callable[[bytes], bytes]]]:
-    """Return the name and the function of each signature algorithm of a key, by its name in roles."""
+    """Return a key's signature algorithms, by a role's `algorithm_signer`: each one's name in SSH, and its function."""
     if isinstance(private, ed25519.Ed25519PrivateKey):
         return {"default": (key_name, ed25519_signer(private))}
     if isinstance(private, ec.EllipticCurvePrivateKey):
@@ -104,6 +107,7 @@ def _string(data: bytes) -> bytes:
 
 
 def _mpint(number: int) -> bytes:
+    # An mpint is signed, so a positive number needs room for a leading zero bit.
     return _string(number.to_bytes(number.bit_length() // 8 + 1))
 
 

@@ -1,4 +1,7 @@
-"""The webhook's HTTP application: AdmissionReview, health and metrics.
+"""The injector's HTTP application: a mutating admission webhook, with routes for health and metrics.
+
+Before Kubernetes' API server creates a pod, it sends the pod here in an *AdmissionReview*. If the pod's annotations ask for
+an agent, the response has a JSON Patch that adds it (`pods.py`). If they are invalid, the response rejects the pod.
 
 Source: the Kubernetes documentation, "Dynamic Admission Control".
 """
@@ -89,24 +92,31 @@ class Webhook:
         return msgspec.json.encode({"apiVersion": review.api_version, "kind": "AdmissionReview", "response": response})
 
     def _changes(self, request: _Admission) -> Json:
+        # Returns the response's fields for a patch; none if the pod is admitted unchanged.
         pod = request.object
-        if pod is None or request.operation != "CREATE" or (pod.status.get("phase") or "Pending") != "Pending":
+        if pod is None or request.operation != "CREATE":
             return {}
-        notes = Annotations(pod.metadata.annotations or {}, self._settings.defaults)
+        phase = pod.status.get("phase") or "Pending"
+        if phase != "Pending":
+            return {}
+        annotations = Annotations(pod.metadata.annotations or {}, self._settings.defaults)
         try:
-            return self._injection(request, pod, notes)
+            return self._injection(request, pod, annotations)
         except InvalidPod as error:
-            raise InvalidPod(notes.respelled(str(error))) from error
+            # Annotations can have several prefixes. The message names each with the prefix that this pod uses.
+            raise InvalidPod(annotations.respelled(str(error))) from error
 
-    def _injection(self, request: _Admission, pod: _Pod, notes: Annotations) -> Json:
-        if not notes.flag("agent-inject") or notes.text("agent-inject-status") == "injected":
+    def _injection(self, request: _Admission, pod: _Pod, annotations: Annotations) -> Json:
+        if not annotations.flag("agent-inject") or annotations.text("agent-inject-status") == "injected":
             return {}
         if request.namespace in SYSTEM_NAMESPACES:
             raise InvalidPod(f"cannot inject into system namespaces: {request.namespace}")
-        msgspec.convert(pod.spec, SpecShape)
-        patch = msgspec.json.encode(patch_for(pod.spec, notes, self._settings.vault_cacert_bytes))
+        msgspec.convert(pod.spec, SpecShape)  # This only validates the parts of the spec that `patch_for` reads.
+        # The patch is bytes, so `review` encodes it as base64, which Kubernetes expects.
+        patch = msgspec.json.encode(patch_for(pod.spec, annotations, self._settings.vault_cacert_bytes))
         self._injected.add(request.namespace)
-        warnings = [f"{name} is unknown, or has no effect on this pod" for name in notes.unused()[:WARNINGS_MAX]]
+        unused = annotations.unused()[:WARNINGS_MAX]  # those that nothing above has read
+        warnings = [f"{name} is unknown, or has no effect on this pod" for name in unused]
         log.info("injected a pod", extra=filled({"namespace": request.namespace, "warnings": "; ".join(warnings)}))
         return filled({"patchType": "JSONPatch", "patch": patch, "warnings": warnings})
 

@@ -3,10 +3,13 @@
     azure = Session(ctx, account_of(ctx))
     group = await azure.graph.read(f"/groups/{group_id}", Group)
 
+Azure copies each change to its *replicas* with a delay. Until then, a call may fail as if the change had not been made.
+
 Rules it enforces:
 
 * Changes of one application wait for each other, because Graph rejects simultaneous ones.
-* A throttled call is repeated after `Retry-After`. If that is too late, no request of the mount calls the service until then.
+* A throttled call is repeated after `Retry-After`, unless that is beyond its deadline. The mount's other requests do not call
+  the service before that time either.
 * A POST is not repeated after a 5xx or a broken connection, unless its caller says that it is idempotent.
 * A link to a further page must stay below the service's address, since it is called with the token.
 
@@ -45,13 +48,14 @@ PAGES_MAX: Final = 20
 THROTTLED_SECONDS_MAX: Final = 300.0
 """A longer `Retry-After` is shortened to this, so that one response cannot stop revocations for days."""
 DOUBTFUL_ATTEMPTS: Final = 6
-"""For an error that may be a delay or a mistake. They take about five seconds."""
+"""The attempts for an error that may come from a stale replica, or from a real mistake. They take about five seconds."""
 REPLICATION_NS: Final = 600 * NANOSECONDS
 """For this long after a change, "not found" may only mean that a replica has not got it yet."""
 NOT_FOUND: Final = "Request_ResourceNotFound"
 DENIED: Final = "Authorization_RequestDenied"
 """Graph also responds with this while a replica does not know the owner of a new object."""
 _CONFLICT: Final = "Directory_ConcurrencyViolation"
+"""Graph has rejected a change because of a simultaneous one. The call had no effect, and can be repeated."""
 _TEMPORARY_STATUSES: Final = frozenset({401, 408, 429})
 """Client errors after which the same call may succeed: a rejected token, a timeout, and throttling."""
 _APPLICATION: Final = re.compile(r"/applications/[^/]+")
@@ -104,7 +108,8 @@ class Session:
 
     Args:
         retries: the configured ones; without them, throttled calls are repeated until the deadline.
-        resource: the name of the mount's open resource; a second account needs another.
+        resource: the name under which the mount keeps its `Connection` (`ctx.resource`). A second account of the same mount
+            needs another name.
     """
 
     def __init__(
@@ -135,7 +140,7 @@ class Service:
     def __init__(self, session: Session, name: str, address: str, version: str = "") -> None:
         self._session = session
         self._name = name
-        self._audience = address
+        self._audience = address  # for which `Tokens` requests the access token
         self.address = address + version
 
     async def call(
@@ -150,7 +155,8 @@ class Service:
     ) -> Reply:
         """Send a request, and return the response, whatever its status is.
 
-        `is_idempotent` matters only for a POST. `retry_on` has error codes that may come from a stale replica.
+        `value` is the JSON body. `is_idempotent` matters only for a POST. `retry_on` has error codes that may come from a
+        stale replica; with these, the call is made up to `DOUBTFUL_ATTEMPTS` times.
 
         Raises:
             NotSent: Azure has not got it.
@@ -161,6 +167,7 @@ class Service:
         is_repeatable = is_idempotent or method != "POST"
 
         async def send() -> Reply:
+            # With the stack, the `try` covers only the wait for the lock. If that times out, nothing was sent.
             async with AsyncExitStack() as stack:
                 try:
                     await stack.enter_async_context(locked(self._session.ctx, changed_applications, "the application"))
@@ -207,7 +214,7 @@ class Service:
     def failure(self, reply: Reply, what: str) -> RequestError:
         """Return `InvalidRequest` if Azure has rejected a call, and `Unavailable` if it may succeed later.
 
-        That is `NotSent` if this attempt had no effect.
+        The `Unavailable` is a `NotSent` if this attempt had no effect. `what` continues "fails at", as in "reading /groups".
         """
         fault = fault_of(reply)
         said = f" {fault.code}: {fault.message}"[:REASON_CHARACTERS_MAX] if fault.code else ""
@@ -262,6 +269,7 @@ class Service:
 
     async def _wait_while_throttled(self) -> None:
         seconds = self._session.connection.throttled_until.get(self._name, 0.0) - _now_seconds()
+        # Fail at once if the wait would leave less than a second for the call.
         if seconds > 0 and seconds > seconds_left() - 1:
             whole = math.ceil(seconds)
             raise NotSent(f"{self._name} throttles this mount for {whole} more seconds", retry_after_seconds=whole)

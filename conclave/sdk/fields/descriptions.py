@@ -1,4 +1,8 @@
-"""The declared fields of an operation in plain terms, for OpenAPI, path help and the forms of the web interface. Pure."""
+"""The declared fields of an operation in plain terms, for OpenAPI, path help and the forms of the web interface. Pure.
+
+An operation declares its fields as a Struct. Their annotations may have *marks*, such as `MULTILINE` or `confidential()`
+(`marks.py`). `fields_of` turns the type and the marks of each field into a flat `Field`.
+"""
 
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -28,15 +32,21 @@ class Field(Struct, frozen=True):
     Attributes:
         kind: its type in JSON Schema: "string", "integer", "boolean", "number", "array", "object".
         item_kind: the type of an array's items.
+        is_seconds: whether it is a duration that the handler gets in seconds, as with the type `Seconds`.
+        is_ignored: whether it has the mark `ignored`.
         choices: all valid values; empty if the declaration does not list them.
         is_data: whether it takes clients' own JSON, which the engine stores without reading it.
-        common_place: its place among the common fields, from 1; 0 if it is not one.
+        common_place: its place among the fields that most people set (`@common`), from 1; 0 if it is not one.
         is_kept: whether a write without it leaves it unchanged.
         is_text_map: whether it takes an object whose values are all strings.
         declared_by: the full name of the Struct, or of the base class, that declares it.
         label: what forms call it; only the web interface sets this.
-        sent_kinds: `kind` and `item_kind` as clients send the field, if they differ from the declared type.
-        is_confidential: None if the declaration does not say. `marks.py` explains this and those up to `group`.
+        is_duration_text: whether it takes a duration such as "1h", although `is_seconds` is False.
+        sent_kinds: `kind` and `item_kind` as clients send the field, if they differ from the declared type. The kind may also
+            be "duration".
+        is_confidential: whether its value is a secret; None if the declaration does not say.
+
+    Marks set the attributes from `is_confidential` to `group`. To learn what one means, search `marks.py` for its name.
     """
 
     name: str
@@ -79,7 +89,7 @@ def fields_of(described: type[Struct]) -> tuple[Field, ...]:
     places = {name: place for place, name in enumerate(getattr(described, COMMON_NAMES, ()), 1)}
     fields = []
     group = ""
-    is_kept = KEEPS_OMITTED in vars(described)
+    is_kept = KEEPS_OMITTED in vars(described)  # With `vars`, a subclass does not inherit this mark.
     for declared in structs.fields(described):
         field = _describe(described, declared)
         group = field.group or group  # A group lasts until a later field names another one.
@@ -88,7 +98,7 @@ def fields_of(described: type[Struct]) -> tuple[Field, ...]:
 
 
 def as_sent(field: Field) -> Field:
-    """Return a field with the type that clients send."""
+    """Return a field with the type that clients send, which the mark `sent_as` gives."""
     kind, item_kind = field.sent_kinds or (field.kind, field.item_kind)
     if kind == "duration":
         return structs.replace(field, is_duration_text=True)

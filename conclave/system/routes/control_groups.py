@@ -1,7 +1,12 @@
 """sys/control-group: review, approve, deny and withdraw the requests that control groups hold (`core/request/approvals`).
 
-`request` and `authorize` are OpenBao's routes, and need a rule as there, except for the client's own requests. The others
-need none, so that OpenBao's policies are sufficient. `sudo` on `requests` lists, denies and withdraws every request.
+A *control group* in a policy's rule demands approvals for a request. The request is then *held*: stored instead of run. It is
+named by the accessor of the wrapping token that its client got. A `Review` is a held request as one client sees it.
+
+`request` and `authorize` are OpenBao's routes. As there, a client needs a rule for them, except to see its own requests. The
+other routes of `control-group/` need no rule, so that policies written for OpenBao are sufficient. A route with `is_granted`
+admits every valid token, and its handler decides. With `sudo` on `requests`, a client lists, denies and withdraws every
+request.
 
 Source: OpenBao's page "Control groups"; responses recorded from a real server. Vault's API page "sys/config/control-group".
 """
@@ -29,6 +34,7 @@ from conclave.sdk.messages import REASON_CHARACTERS_MAX
 lazy from conclave.core.request.approvals.review import DENIED, Find, Review, reviews
 
 LISTED_AT_ONCE: Final = 32
+"""The requests that a listing examines before it yields to the event loop."""
 
 
 class WhichRequest(Struct):
@@ -112,7 +118,7 @@ class ControlGroupOperations:
         if review.is_outdated:
             raise InvalidRequest(OUTDATED)
         decision = _decision(review, body.comment)
-        held = _changed(review, authorizations=(*review.held.approval.authorizations, decision))
+        held = _store_decision(review, authorizations=(*review.held.approval.authorizations, decision))
         is_approved = Approvers(held).is_approved
         held.emit("control-group/authorize", approver=decision.display_name, approved=str(is_approved).lower())
         return Response({"approved": is_approved})
@@ -126,7 +132,8 @@ class ControlGroupOperations:
         if review.held.approval.denial is not None:
             raise InvalidRequest(DENIED)
         decision = _decision(review, body.reason)
-        _changed(review, denial=decision).emit("control-group/deny", approver=decision.display_name)
+        held = _store_decision(review, denial=decision)
+        held.emit("control-group/deny", approver=decision.display_name)
         return Response()
 
     @operation("control-group/withdraw", update=WhichRequest, is_granted=True, works=Works.IN_NAMESPACES)
@@ -150,7 +157,7 @@ async def _list(ctx: RequestContext, page: Page, listed: Iterable[str], find: Fi
     found = []
     wanted = sorted(each for each in listed if each > page.after)
     async for review in cooperatively(reviews(ctx, wanted, find), LISTED_AT_ONCE):
-        if review is None:
+        if review is None:  # The client may not see this request.
             continue
         token = review.held.token
         found.append((token.created_ns, token.accessor, review.summary()))
@@ -166,11 +173,13 @@ def _decision(review: Review, text: str) -> Decision:
     return Decision(review.token.entity_id, review.token.display_name, text)
 
 
-def _changed(review: Review, **changes: object) -> HeldRequest:
+def _store_decision(review: Review, **changes: object) -> HeldRequest:
+    """Store new values for fields of the request's `approval`, update the history, and return the changed request."""
     held = structs.replace(review.held, approval=structs.replace(review.held.approval, **changes))
     held.put("approval", held.approval)
     # The history calls a request "expired" until it ends in another way.
     history.note(held, Ending.DENIED if held.approval.denial else Ending.EXPIRED)
+    # A full history keeps a decided request longer, but not if its own requester may have made the decision.
     if not review.is_involved:
         history.mark_decided(held)
     return held

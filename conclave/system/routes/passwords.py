@@ -26,7 +26,7 @@ lazy from conclave.core.policy.passwords import (
 POLICY_CHARACTERS_MAX: Final = 64 * 1024
 """The longest accepted document."""
 NAMES_CHARACTERS_MAX: Final = 200
-"""Of the unknown keys in a warning, which travels in a header."""
+"""Limit of the list of unknown keys in a warning, because the warning is sent in a header."""
 
 
 @common("policy")
@@ -66,7 +66,9 @@ class PasswordOperations:
         if body.entropy_source not in ("", "platform"):
             raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
         parsed, unknown = await ctx.in_thread(lambda: (parse_password_policy(text), unknown_keys(text)))
-        stored = StoredPasswordPolicy(text, body.entropy_source, parsed if len(text) > PARSED_AT_ONCE_MAX else None)
+        # A long text is stored with its parsed form, because `generate` must not parse it on the event loop.
+        is_long = len(text) > PARSED_AT_ONCE_MAX
+        stored = StoredPasswordPolicy(text, body.entropy_source, parsed=parsed if is_long else None)
 
         def store(step: Context) -> Response:
             step.storage.put(f"{DIRECTORY}/{name}", stored)

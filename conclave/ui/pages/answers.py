@@ -1,6 +1,10 @@
-"""Questions about access: who has it, who has used it, and what a change would do. `templates/answers.html` shows them.
+"""Helpers for the pages that ask about access: who has it, who has used it, and what a change would do.
 
-These routes search all entities, tokens or logs. So a page calls one only when somebody asks.
+A *question* is a request to a route such as `sys/access/who` or `sys/audit-search`. These routes search all entities,
+tokens or logs, so a page calls one only when somebody asks. `templates/answers.html` shows the `Answer`.
+
+Besides its rows, an answer has lists of sentences about itself. `incomplete` says what it lacks. `caveats` repeats those of
+these sentences that every such answer has, whatever the client does. `checked` says what was examined.
 """
 
 import asyncio
@@ -23,7 +27,7 @@ from conclave.ui.forms import Form, references
 from conclave.ui.navigation import AUDIT_SEARCH, PEOPLE, PERSON, POLICIES, WHO
 
 ROWS_MAX: Final = 500
-"""Of one table on a page, and of one step of a download."""
+"""Limit of the rows in one table on a page, and in one step of a download."""
 MEMBER: Final = Field(
     "name",
     label="Person or application",
@@ -31,7 +35,7 @@ MEMBER: Final = Field(
     refers_to=references.ANYBODY,
 )
 _FIRST_COLUMNS: Final = ("kind", "login", "name", "time", "who")
-_READ: Final = (AUDIT_SEARCH, PERSON, WHO)
+_ASKED_BY_GET: Final = (AUDIT_SEARCH, PERSON, WHO)
 
 
 class Answer(NamedTuple):
@@ -57,8 +61,9 @@ class Answer(NamedTuple):
 
 
 async def ask(ctx: PageContext, path: str, fields: Mapping[str, Any]) -> Answer:
+    """Send a question. The answer's warnings leave out the sentences that it already has in `incomplete`."""
     try:
-        if path in _READ:
+        if path in _ASKED_BY_GET:
             reply = await ctx.api.call("GET", path, query=fields)
         else:
             reply = await ctx.api.write(path, fields)
@@ -112,12 +117,15 @@ def _cell(value: Any) -> str:
 
 
 def person_address(ctx: PageContext, permissions: Permissions, name: str) -> str:
-    """Return the address of a person's page; empty if the token may not open it. `permissions` include `PERSON`."""
+    """Return the address of a person's page; empty if the token may not open it. `permissions` must cover `PERSON`."""
     return ctx.url(PERSON, name=name) if name and permissions.allows(PERSON, "read") else ""
 
 
 def identity_address(ctx: PageContext, permissions: Permissions, path: str) -> str:
-    """Return the address of an entity or a group, or better that of the person's page; empty if it is unreadable."""
+    """Return the address of an entity or a group; empty if the token may not read it.
+
+    For an entity, it is that of the person's page, if the token may open that.
+    """
     if not permissions.allows(path, "read"):
         return ""
     entity_id = path.removeprefix(PEOPLE) if path.startswith(PEOPLE) else ""
@@ -127,7 +135,8 @@ def identity_address(ctx: PageContext, permissions: Permissions, path: str) -> s
 async def search_address(ctx: PageContext, permissions: Permissions, field: str, value: str, **more: str) -> str:
     """Return the address of an audit search for a `path` or `who` of this namespace; empty if the token may not search.
 
-    `permissions` include `AUDIT_SEARCH`. Only the root namespace has that route.
+    `permissions` must cover `AUDIT_SEARCH`. Only the root namespace has that route. So a session of another namespace cannot
+    search, and on a page of another namespace, the permission is asked for at the root.
     """
     if ctx.session is None or ctx.session.namespace:
         return ""
@@ -146,14 +155,19 @@ def main_use(ctx: PageContext) -> dict[str, str]:
     """
     for kind in ctx.mount.engine.grantable if ctx.mount.engine else ():
         if found := compile_pattern(kind.pattern).fullmatch(ctx.path[len(ctx.mount.path) :]):
+            object_name = found[1]  # the value of the pattern's only placeholder
             rule, capabilities = next(each for rules in kind.levels.values() for each in rules.items())
             start, _, end = PLACEHOLDER.sub("*", rule).partition("*")
-            return {"operation": capabilities.split()[0], "path": ctx.mount.path + start + found[1] + end}
+            return {"operation": capabilities.split()[0], "path": ctx.mount.path + start + object_name + end}
     return {}
 
 
 async def review(ctx: PageContext, form: Form, route: str, fields: Mapping[str, Any]) -> Response | None:
-    """Show the dry run of a change to grants or members, whose page submits the form again; None after a refusal."""
+    """Make a change to grants or members, which takes two submissions of its form.
+
+    The first is a dry run, and returns `review_page`. That page submits the form again, with the field `reviewed`, and the
+    change is then made. The result is None if the route rejects the fields; `form` then has the error.
+    """
     is_reviewed = "reviewed" in ctx.form
     try:
         found = (await ctx.api.write(route, {**fields, "dry_run": not is_reviewed})).data
@@ -161,7 +175,8 @@ async def review(ctx: PageContext, form: Form, route: str, fields: Mapping[str, 
         form.reject(error)
         return None
     if is_reviewed:
-        return ctx.redirect(ctx.address, found["summary"])  # The notes have been read, and a notice would cut them.
+        # The notice has only the summary. The page of the dry run has shown the notes, and a notice would cut them off.
+        return ctx.redirect(ctx.address, found["summary"])
     return review_page(ctx, Answer(found))
 
 

@@ -1,4 +1,4 @@
-"""The table: its name, its creation, and the checks before a connection uses it.
+"""The PostgreSQL table with the store's keys and values: its name, its creation, and the checks before a connection uses it.
 
 Other tables are neither read nor changed. Those of a Vault are recognised by their columns, in the catalog.
 """
@@ -20,7 +20,9 @@ SUFFIX: Final = "_conclave"
 NAME_BYTES_MAX: Final = 63
 """PostgreSQL cuts longer names, which could make ours that of another table."""
 
-# The free space lets the head's new versions stay in its page, where they need no vacuum. Ciphertext does not compress.
+# Each write of the leader replaces the row `head` (docs/internals/external-stores.md). `fillfactor` leaves free space, so the
+# new versions of that row stay in its page, where they need no vacuum. `STORAGE EXTERNAL` turns compression off, because
+# ciphertext does not compress.
 DEFINITION: Final = """\
 CREATE TABLE {table} (key text COLLATE "C" PRIMARY KEY, value bytea NOT NULL) WITH (
     fillfactor = 70,
@@ -30,6 +32,8 @@ CREATE TABLE {table} (key text COLLATE "C" PRIMARY KEY, value bytea NOT NULL) WI
 ALTER TABLE {table} ALTER value SET STORAGE EXTERNAL;
 """
 _LIMIT_WAITS: Final = f"SET LOCAL lock_timeout = '{LOCK_TIMEOUT}';"
+# Describes the server, and the table whose name is $1. The LEFT JOIN gives one row even if the table is missing; `schema` is
+# NULL then. `has_shape` means an ordinary table without row security, with exactly the columns and primary key of DEFINITION.
 _INSPECT: Final = """
 SELECT pg_is_in_recovery() AS is_standby, current_setting('transaction_read_only')::boolean AS is_read_only,
     relnamespace::regnamespace::text AS schema,
@@ -46,6 +50,7 @@ SELECT pg_is_in_recovery() AS is_standby, current_setting('transaction_read_only
         AS has_privileges
 FROM (SELECT) AS server LEFT JOIN pg_class AS own ON own.oid = to_regclass($1::text)
 """
+# Finds the causes for warnings: a server without fsync, and tables with the four columns of Vault's PostgreSQL storage.
 _SURROUNDINGS: Final = """
 SELECT current_setting('fsync')::boolean AS has_fsync, (
     SELECT string_agg(relname, ', ' ORDER BY relname) FROM pg_class
@@ -58,7 +63,9 @@ SELECT current_setting('fsync')::boolean AS has_fsync, (
 
 
 def own_name(configured: str) -> str:
-    """Return the table's name for the key `table`. The two differ, so a Vault's configuration never names ours.
+    """Return the table's name for the configuration's key `table`.
+
+    The name differs from the key's value, so that Conclave can use a Vault's configuration beside that Vault's table.
 
     Raises:
         StoreMisconfigured: PostgreSQL cannot have a table of that name.
@@ -75,7 +82,7 @@ class Table:
     def __init__(self, configured: str, *, may_create: bool) -> None:
         self._name = '"' + own_name(configured).replace('"', '""') + '"'
         self._may_create = may_create
-        self._was_seen = False
+        self._was_seen = False  # whether `open` has succeeded for any connection
 
     async def open(self, connection: asyncpg.Connection) -> str:
         """Check the server and the table, which is created if it is missing; return its quoted name with the schema.
@@ -84,16 +91,19 @@ class Table:
             StoreMisconfigured: the table cannot be created or used.
             StoreError: the server is not writable.
         """
-        was_seen = self._was_seen  # Another connection may create the table during the inspection.
+        # This is read before the wait. If another connection creates the table meanwhile, it must not count as gone.
+        was_seen = self._was_seen
         found = await self._inspect(connection)
         if found["schema"] is None:
-            if was_seen:  # A restore may have dropped it, and would fail on a new one.
+            if was_seen:  # A restore of the database may have dropped the table, and would fail if a new one existed.
                 raise StoreMisconfigured(failures.TABLE_GONE)
             await self._create(connection)
             found = await self._inspect(connection)
         self._check(found)
         name = f"{found['schema']}.{self._name}"
-        # A statement takes this lock before it can set a time limit. So the calls after a blocked one wait here.
+        # A write takes this lock before its own `lock_timeout` applies. So if somebody else has locked the table, the write
+        # waits on the server without a limit, even after this node has closed its connection. The following calls open new
+        # connections. They wait here instead, with a limit, so that they do not use up the server's connections.
         await connection.execute(f"{_LIMIT_WAITS} LOCK TABLE {name} IN ROW EXCLUSIVE MODE")
         if not self._was_seen:
             (surroundings,) = await connection.fetch(_SURROUNDINGS)

@@ -21,6 +21,8 @@ _MAC_BYTES: Final = 16
 
 
 class _Window(Struct, frozen=True):
+    """The settings of the resource; `ctx.resource` takes them as a Struct."""
+
     size: int
 
 
@@ -35,7 +37,7 @@ class Nonces:
 
     @classmethod
     def of(cls, ctx: MountContext) -> Nonces:
-        """Return the nonces of a mount; only on the leader."""
+        """Return the nonces of a mount; only on the leader. They are a resource, which stays in memory between requests."""
         return ctx.resource("acme-nonces", _Window(WINDOW), lambda window: cls(ctx.random(32), window.size))
 
     def issue(self) -> str:
@@ -63,5 +65,5 @@ class Nonces:
         return packed + hmac_sha256(self._key, packed)[:_MAC_BYTES]
 
     async def aclose(self) -> None:
-        """Invalidate all nonces."""
-        self._latest += self._window
+        """Invalidate all nonces. This is called when the mount is disabled, or this node loses leadership."""
+        self._latest += self._window  # Every issued number is now too old.

@@ -1,4 +1,8 @@
-"""The keys of issuers, and their signatures: an internal key signs in a thread, an external key in its holder."""
+"""Signs with the key of an issuer, which is internal or external.
+
+The mount stores an internal key, and signs with it in a thread. An external key stays in an HSM or in another server, its
+*holder*, which makes the signature. A mount may use such a key only while it has a *grant* for it (ADR 0050).
+"""
 
 from typing import NamedTuple
 
@@ -9,7 +13,7 @@ from conclave.sdk import MountContext
 class LinkedKey(NamedTuple):
     """An external key, with the public key that it had when the mount linked it."""
 
-    reference: str
+    reference: str  # "CONFIGURATION:KEY"
     public: PublicKey
 
     def public_key(self) -> PublicKey:
@@ -30,6 +34,6 @@ async def signature(ctx: MountContext, key: SigningKey, scheme: Scheme, message:
     if isinstance(key, LinkedKey):
         salt_bytes = scheme.hash_bits // 8 if scheme.is_pss else None
         signed = await ctx.external_key(key.reference).sign(message, key.public, scheme.hash, pss_salt_bytes=salt_bytes)
-        ctx.external_key(key.reference)  # The grant may have ended during the wait.
+        ctx.external_key(key.reference)  # This raises if the mount has lost its grant during the wait.
         return signed
     return await ctx.in_thread(lambda: scheme.sign(key, message))

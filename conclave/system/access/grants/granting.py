@@ -1,4 +1,7 @@
-"""Gives a grant. Nobody's other rules can prevent that: the preview says where they leave it without effect.
+"""Gives a *grant*: a level of access to one object, for a person, a group or a role, without a written policy (ADR 0058).
+
+The grantee's other rules, such as a `deny`, never make the request fail. Instead, its response has a *preview* of who gains
+and loses what (`preview.py`), which says where those rules leave the grant without effect. A grant's *end* is its expiry.
 
 One grant takes these forms, from the request to the state. The example is "kate may read secret/shop/".
 
@@ -57,9 +60,9 @@ class Wish(NamedTuple):
 
     level: str
     path: str
-    approval: str
-    ttl_seconds: int
-    replaces: bool
+    approval: str  # the group that must approve; empty for none
+    ttl_seconds: int  # 0: no end
+    replaces: bool  # whether the subject's other grants at the path end
 
 
 class _Plan(NamedTuple):
@@ -85,7 +88,7 @@ class _Plan(NamedTuple):
 
 
 class Giving:
-    """One grant. Get it from `open`."""
+    """One request to give a grant. Get it from `open`, and then call `run`."""
 
     def __init__(
         self, reader: Reader, grantee: Grantee, wish: Wish, found: Object, approvers: GroupHead | None
@@ -106,16 +109,18 @@ class Giving:
         approvers = (await find_group(reader, wish.approval)).group if wish.approval else None
         giving = cls(reader, grantee, wish, found, approvers)
         giving._preview.note(await doubt_about(reader, found))
-        reader.ctx.require(Feature.GRANTS)  # An older node would miss its approval.
+        reader.ctx.require(Feature.GRANTS)  # A node with an older release would miss the approval that a grant demands.
         return giving
 
     async def run(self, node: inner_writes.Node, ctx: RequestContext, *, is_dry: bool) -> dict[str, Any]:
-        """Return the response. `ctx` is that of the request."""
+        """Store the grant, unless `is_dry`, and return the response with the preview. `ctx` is that of the request."""
         committed = self._reader.ctx
         plan = self._checked_plan(committed)
+        # Somebody who has never logged in needs an entity first. A dry run also checks that the client may create it.
         entity_writes = self._grantee.creation(committed)
         for write in entity_writes:
             inner_writes.require(committed, write(committed))
+        # The preview needs the rules of the old grants, so they are read before `_store` ends these.
         superseded = list(filter(None, (load_named(committed.view, each.grant.name) for each in plan.superseded)))
         if not is_dry:
             for write in entity_writes:
@@ -144,14 +149,14 @@ class Giving:
         at_path = [each for each in held if each.path == wish.path]
         same = next(filter(self._is_same, at_path), None)
         others = [each for each in at_path if each is not same]
-        # A first grant creates the entity later.
+        # A person without an entity has no subject yet. `run` creates the entity, and `_store` then plans again.
         subject = subjects[0] if subjects else Subject(SubjectKind.ENTITY, "")
         grant = self._record(ctx, same.grant.name if same else self._name, subject)
         if not wish.replaces:
             return _Plan(grant, same, replaced=[], staying=others, held_before=len(held))
         ends_ns = [Grants(ctx.view).end_ns(each.grant) for each in at_path]
-        is_temporary = bool(ends_ns) and all(ends_ns)
-        if is_temporary and not wish.ttl_seconds:  # An edit makes no access permanent.
+        is_temporary = bool(ends_ns) and all(ends_ns)  # An end of 0 means never.
+        if is_temporary and not wish.ttl_seconds:  # A replacement must not make temporary access permanent.
             grant = structs.replace(grant, expires_ns=max(ends_ns))
         return _Plan(grant, same, replaced=others, staying=[], held_before=len(held))
 
@@ -197,7 +202,8 @@ class Giving:
         return Grants(ctx.view).count_at(place.mount.uuid, self._wish.path.removeprefix(place.start), limit) >= limit
 
     def _policy(self, grant: Grant) -> Policy:
-        return grant.policy(self._object.place.start, self._approvers.name if self._approvers else "", 0)
+        approvers_name = self._approvers.name if self._approvers else ""
+        return grant.policy(self._object.place.start, approvers_name, expires_ns=0)
 
     def _is_same(self, held: Held) -> bool:
         approvers_id = self._approvers.id if self._approvers else ""
@@ -231,6 +237,7 @@ class Giving:
                 end_grant(ctx.view, each.grant.name)
             Grants(ctx.view).put(plan.grant, self._object.place.mount)
             if role := self._grantee.role:
+                # A deletion of the role's mount may be waiting for an approval, which must not cover this new grant.
                 note_arrival(ctx.view, role.mount.uuid)
         return plan
 
@@ -248,6 +255,7 @@ class Giving:
             raise InvalidRequest(f"{place.start} was changed meanwhile; try again")
         if not self._object.kind.has_folders and InnerRead(home, ctx.runtime, mount, grant.path).data() is None:
             raise InvalidRequest(f"there is no {self._wish.path}")
+        # After a role is deleted, its name has another id. The subject's id is empty if its entity or group is gone.
         is_other_role = role is not None and role.role_id != Grants(ctx.view).role_id(role.mount.uuid, role.name)
         if is_other_role or not grant.subject.id:
             raise InvalidRequest(f"{self._grantee.name} was deleted meanwhile")
@@ -257,11 +265,16 @@ class Giving:
     async def _remarks(self, policy: Policy, case: preview.Case) -> list[str]:
         """Return a remark on each written rule that stops or guards the grant, on lost protections, and on approvals.
 
-        Each ends in "for" or "to", because the preview appends the holders that it concerns (`preview.Remarking`):
+        A *written* rule is one of a policy, not of a grant. It *guards* the grant if it adds an approval or a condition. A
+        `Case` has the ACLs, before and after the change, of holders whose relevant rules are the same.
+
+        Each remark ends in "for" or "to", because the preview appends the holders that it concerns (`preview.Remarking`):
 
             Exception: the rule for secret/data/db in the policy ops demands an approval at secret/data/db for [kate.]
         """
-        exceptions: dict[str, str] = {}  # the first and widest place of each "RULE EFFECT"
+        exceptions: dict[
+            str, str
+        ] = {}  # by the words for a rule and its effect: the first and widest path where it applies
         warnings: set[str] = set()
         async for rule, pattern in case.comparison.steps(await preview.places(case, policy.all_rules)):
             for operation, path in preview.requests_at(rule, pattern):
@@ -329,6 +342,7 @@ class Giving:
     def _has_other_approver(self, head: GroupHead, subject: Subject) -> bool:
         groups = self._reader.identities.groups
         group = groups.find(head.id)
+        # Without a complete list of members, assume that there is an approver.
         if group is None or group.type == EXTERNAL or not groups.lists_all(group):
             return True
         return bool(group.member_group_ids or set(group.member_entity_ids) - {subject.id})
@@ -348,7 +362,7 @@ def _moment(ctx: RequestContext, time_ns: int) -> str:
 
 
 def _document(policy: Policy) -> str:
-    assert policy.grant is not None, "it is one"
+    assert policy.grant is not None, "the policy was made from a grant"
     return document_of(policy.grant)
 
 

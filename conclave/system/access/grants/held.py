@@ -1,4 +1,13 @@
-"""The grants of a subject, in either stored form, and the rights that changing them needs."""
+"""Finds the grants of a subject, and checks that a client may change them.
+
+A *grant* gives its *subject*, which is an entity, a group or a role, access to one object (ADR 0058). It is stored as a
+record. A *former* grant is one that release 0.6.0 stored as a policy, and that is not converted yet
+(`core/grants/former.py`).
+
+A grant must not be a way around the client's own policies. So the `require` functions ask whether the client could make the
+same change by writing a policy and assigning it. They send no request. Without a `name`, they ask about the prefix that the
+names of all grants have.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -21,7 +30,7 @@ class Held(NamedTuple):
     """A grant that is in force."""
 
     grant: Grant
-    place: Place
+    place: Place  # where its mount is now
     is_former: bool = False  # It is still a policy of release 0.6.0.
 
     @property
@@ -41,7 +50,7 @@ def held_by(view: StateView, subjects: Iterable[Subject]) -> list[Held]:
 
 
 def in_force(grants: Grants, records: Iterable[Grant]) -> Iterator[Held]:
-    """Yield the records that are not void."""
+    """Yield the grants that have neither expired nor lost their mount."""
     for grant in records:
         if (place := grants.place_of(grant)) and not grants.is_void(grant):
             yield Held(grant, place)
@@ -66,7 +75,7 @@ def require(ctx: RequestContext, path: str, operation: Operation, **fields: obje
 
 def require_writing(ctx: RequestContext, name: str = GRANT_POLICIES, document: str = "") -> None:
     """A grant gives what a policy could. So it needs the right to write one with its name and its rules."""
-    require(ctx, f"sys/policies/acl/{name}", Operation.UPDATE, policy=document, cas=-1)
+    require(ctx, f"sys/policies/acl/{name}", Operation.UPDATE, policy=document, cas=-1)  # -1: the policy is new
 
 
 def require_deleting(ctx: RequestContext, name: str = GRANT_POLICIES) -> None:
@@ -84,7 +93,10 @@ def require_assigning(ctx: RequestContext, grantee: Grantee, name: str = GRANT_P
     if grantee.role:
         require(ctx, grantee.role.path, Operation.UPDATE, token_policies=[name])
     else:
-        group = new_name(GRANT_GROUPS, grantee.name, bytes(4))
+        # The question is whether the client could create a group with the policy, and with the grantee as its only member.
+        # No group is created, so zeros stand in for the random end of its name.
+        group = new_name(GRANT_GROUPS, grantee.name, random=bytes(4))
         field = "member_group_ids" if grantee.group else "member_entity_ids"
+        # The first subject is the grantee's own. A person has none before the first login.
         members = [each.id for each in grantee.subjects(ctx)[:1]] or [""]
         require(ctx, f"identity/group/name/{group}", Operation.UPDATE, **{"policies": [name], field: members})

@@ -1,10 +1,14 @@
 """What the recovery of an auth method needs beyond that of another mount.
 
-* It keeps its accessor, because enforcements of MFA and templates in policies name that.
+A *recovery* brings a disabled mount back from a loaded snapshot (`mounts.py`); `past` is the snapshot's state. An *alias*
+links a user of an auth method to an *entity*, which may restrict that user. Disabling a method deletes its aliases, and
+keeps their checksum (`core/identity/disabled_methods.py`).
+
+* The method keeps its accessor, because enforcements of MFA and templates in policies name that.
 * Its aliases return before it is enabled. A user without one would get a new entity, without restrictions. For the same
   reason, the snapshot must have exactly the aliases that disabling has deleted, and a deleted entity is replaced by a
   disabled one.
-* Its records are copied, so no rule can judge their fields. The client must be allowed to write anything there.
+* Its records are copied, so no rule can judge their fields. The client must be allowed to write anything below its path.
 """
 
 from collections.abc import Iterator
@@ -34,6 +38,7 @@ METHOD_SET_BACK: Final = (
 )
 _OTHERWISE: Final = "enable a new auth method, and recover its roles"
 _ENABLING: Final = ("type", "description", "config", "options", "local", "seal_wrap", "external_entropy_access")
+"""The fields of a request that enables an auth method. The client's policies judge a recovery as such a request."""
 
 
 class PastAlias(NamedTuple):
@@ -47,7 +52,9 @@ def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Eng
     """Check that the client may have an auth method of a snapshot at a path, and that this is safe."""
     described = mount.describe()
     route = ctx.request.typed_path or ctx.request.path
-    if route.endswith("/tune") and path != "auth/tune/":  # Policies would judge it as that route, not as enabling.
+    # Policies would judge `sys/auth/NAME/tune` as a change of the settings of NAME, not as enabling a method "NAME/tune".
+    # Only `sys/auth/tune` is unambiguous: it enables a method with the name "tune".
+    if route.endswith("/tune") and path != "auth/tune/":
         raise InvalidRequest(f'"{route}" is not the mount of an auth method, but the path of its settings')
     check_write(ctx, route, {it: described[it] for it in _ENABLING if described[it]})
     check_all_writes(ctx, path)
@@ -61,6 +68,8 @@ def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Eng
             "this auth method has needed a second factor, but no login enforcement covers it today; "
             f"write one with auth_method_types={mount.type} first"
         )
+    # A root credential is the one with which the method logs in to an external system. A job of `ROOT_SCHEDULES` only waits
+    # for the next rotation. Any other job of such a method is taken for a rotation in progress.
     has_root_credential = any(each.loss is Loss.ROOT_CREDENTIALS for each in engine.compared)
     area = past.root.area(AREA_JOBS)
     jobs = (area.get(f"{mount.uuid}/{name}", Job) for name in all_paths(area, mount.uuid))
@@ -69,19 +78,23 @@ def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Eng
 
 
 def aliases_at(past: StateView, mount: Mount) -> Iterator[PastAlias]:
-    """Yield each alias of a mount once. Spellings of one name keep their order, because the oldest one decides."""
+    """Yield each alias of a mount once.
+
+    Aliases whose names differ only in case keep their order, because the oldest of them decides a user's entity.
+    """
     identities = Identities.of(past)
     seen = set()
     for index, is_of_group in ((identities.names, False), (identities.group_aliases.names, True)):
         for found in (each for key in index.all_keys(mount.accessor) for each in index.at(key, mount.accessor)):
-            for alias in (*index.spellings(mount.accessor, found.name.lower()), found):
+            spellings = index.spellings(mount.accessor, found.name.lower())
+            for alias in (*spellings, found):
                 if alias.id not in seen:
                     seen.add(alias.id)
                     yield PastAlias(alias, is_of_group)
 
 
 def check_aliases(view: StateView, mount: Mount, checksum: bytes) -> None:
-    """Reject the aliases of a snapshot, unless they are those that the mount had last."""
+    """Reject the checksum of a snapshot's aliases, unless they are those that the mount had when it was disabled."""
     method = disabled_method(view, mount)
     if checksum != method.checksum:
         raise InvalidRequest(
@@ -114,7 +127,7 @@ def _store_entity_alias(ctx: RequestContext, identities: Identities, alias: Alia
 
 
 def _store_group_alias(ctx: RequestContext, identities: Identities, alias: Alias, fields: dict[str, Any]) -> None:
-    group = identities.groups.find(alias.entity_id)
+    group = identities.groups.find(alias.entity_id)  # In the alias of a group, this field has the group's id.
     if group is None:
         return
     check_write(ctx, "identity/group-alias", fields | {"canonical_id": group.id})

@@ -1,6 +1,7 @@
 """Loaded snapshots: read-only copies of earlier states, on the active node.
 
-They are not replicated. A seal, a restore or the loss of leadership drops them all.
+Clients can read from a loaded snapshot, and recover records from it. Loaded snapshots are not replicated. A seal, a restore
+or the loss of leadership drops them all.
 """
 
 import asyncio
@@ -70,7 +71,7 @@ class LoadedSnapshots:
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
         self._loaded: dict[str, LoadedSnapshot] = {}
-        self._scope = ENDED
+        self._scope = ENDED  # Nothing can be loaded before `keep_within`.
 
     def keep_within(self, scope: Scope) -> None:
         """Allow loading, and unload everything when the scope ends."""
@@ -78,7 +79,7 @@ class LoadedSnapshots:
         scope.defer(self._unload_all)
 
     def all(self) -> dict[str, LoadedSnapshot]:
-        """Return them by id, the oldest first."""
+        """Unload the expired snapshots, and return the others by id, the oldest first."""
         for each in list(self._loaded.values()):
             if each.expires_ns <= self._vault.store.now_ns():
                 self.unload(each.id)
@@ -86,7 +87,9 @@ class LoadedSnapshots:
 
     @contextmanager
     def adding(self) -> Iterator[LoadedSnapshot]:
-        """Reserve the place of a new snapshot, for a block that ends with `start`. A failed snapshot makes room.
+        """Reserve the place of a new snapshot, for a block that ends with `start`. If the block raises, the place is freed.
+
+        If all places are taken, a snapshot that has failed to load is dropped to make room.
 
         Raises:
             InvalidRequest: too many are loaded.
@@ -109,7 +112,8 @@ class LoadedSnapshots:
         """Load a snapshot in the background, and keep it until it expires."""
         if snapshot.id not in self._loaded or not self._scope.is_open:
             raise InvalidRequest(NOT_LOADED)
-        snapshot.resources.callback(self._scope.spawn(self._keep(snapshot, load)).cancel)
+        task = self._scope.spawn(self._keep(snapshot, load))
+        snapshot.resources.callback(task.cancel)
 
     async def _keep(self, snapshot: LoadedSnapshot, load: Callable[[], Awaitable[StateCopy]]) -> None:
         try:
@@ -128,7 +132,8 @@ class LoadedSnapshots:
         snapshot.resources.callback(records.close)
         view.transaction = records
         view.now_ns = copy.time_ns
-        # No plaintext of a namespace may outlast its seal.
+        # The copy has its own caches of decrypted values, which must not outlast the sealing of a namespace. The live state
+        # lists the unsealed namespaces in `AREA_UNSEALED`, so any change there empties these caches.
         unsealed = area_id(self._vault.reading().barrier, AREA_UNSEALED)
         unsubscribe = self._vault.store.overlay.subscribe(unsealed, lambda *_: view.barrier.forget_plaintext())
         snapshot.resources.callback(unsubscribe)
@@ -150,7 +155,7 @@ class LoadedSnapshots:
             raise InvalidRequest("the snapshot is still loading")
         try:
             yield snapshot, snapshot.view
-        except Corrupt as error:  # Otherwise the node would take its own state for corrupt.
+        except Corrupt as error:  # If this error passed, the node would conclude that its own state is corrupt.
             raise InvalidRequest(f"the snapshot cannot be read: {error}") from None
 
     def unload(self, snapshot_id: str) -> None:
@@ -164,7 +169,11 @@ class LoadedSnapshots:
 
 
 class _ReadOnly(Transaction):
-    """The records of a copy. They never change, so the names of large directories are sorted once, and in steps."""
+    """The records of a copy. After `close`, reads raise `InvalidRequest`, because a request may still have the view.
+
+    `followers` holds the caches of directories' keys (`storage/follower.py`). The records never change, so these stay valid,
+    and the names of large directories are sorted once, and in steps.
+    """
 
     __slots__ = ("_followers", "_records")
     has_read_set = False

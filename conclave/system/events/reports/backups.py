@@ -1,6 +1,10 @@
 """Whether the cluster has a recent backup away from its nodes. Snapshots on a node's own disk do not count.
 
-The lack of one is a warning, not a finding, because programs count the findings and act on their paths.
+Two things count: a running *archive*, which is a continuous backup in a bucket or directory, and a snapshot that somebody has
+downloaded from a member.
+
+A report shows the lack of a backup as a warning of its response. It is not one of the report's *findings*, because programs
+count those and act on their paths.
 """
 
 from typing import Final
@@ -23,8 +27,9 @@ def backup_warning(node: LocalNode, view: StateView) -> str:
     if any(seconds and seconds >= since_seconds for seconds in times):
         return ""
     stale = f"has nothing from the last {AGE_HOURS_MAX} hours"
-    causes = [
-        f'The archive "{each.name}" {stale if each.state == "running" else f"is {each.state}"}.' for each in archives
-    ]
+    causes = []
+    for archive in archives:
+        problem = stale if archive.state == "running" else f"is {archive.state}"
+        causes.append(f'The archive "{archive.name}" {problem}.')
     remedy = " ".join(causes) or "Set up an archive at sys/storage/raft/snapshot-auto/config/NAME."
     return f"This cluster has no recent off-site backup. {remedy}"

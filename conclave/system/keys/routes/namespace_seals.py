@@ -1,6 +1,9 @@
 """sys/namespaces/NAME/seal, unseal, seal-status and delete-sealed: namespaces with their own key.
 
-The leader collects the shares; `core/node/namespace_keys.py` shares the key with the other nodes.
+Such a namespace encrypts its records with its own key. Its *seal* stores that key wrapped, so that only the *unseal key*
+opens it, which the operators' shares combine to (`core/seal/namespace_seals.py`). The namespace is unsealed while it has a
+record in `AREA_UNSEALED`. The leader collects the shares; `core/node/namespace_keys.py` passes the key to the other nodes.
+
 Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a real server.
 """
 
@@ -76,17 +79,18 @@ class NamespaceSealOperations:
         """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
         namespace, seal = _sealable(ctx, name)
         entered = self.namespace_keys.progress
-        # If an older release has unsealed it, its new key waits for the shares.
-        is_awaited = not seal.public_key and seal.term < ctx.view.barrier.keyring.full_term
+        # After a full rotation of the cluster's keys, the namespace is due for a new key, too (`system/keys/namespaces.py`).
+        # That needs the seal's public key, which only an unsealing adds. It is missing if an older release has unsealed the
+        # namespace. So shares are accepted then, although the namespace is not sealed.
+        awaits_public_key = not seal.public_key and seal.term < ctx.view.barrier.keyring.full_term
         if body.reset:
             entered.pop(namespace.id, None)
         elif not 0 < len(body.key) <= TEXT_CHARACTERS_MAX:
             raise InvalidRequest("'key' must be a key share, or 'reset' must be true")
-        elif is_awaited or ctx.view.within(namespace).is_sealed:
-            unseal_key = entered.setdefault(namespace.id, Progress()).add(
-                parse_share(body.key), threshold=seal.threshold
-            )
-            if unseal_key is not None:
+        elif awaits_public_key or ctx.view.within(namespace).is_sealed:
+            progress = entered.setdefault(namespace.id, Progress())
+            unseal_key = progress.add(parse_share(body.key), threshold=seal.threshold)
+            if unseal_key is not None:  # This share has reached the threshold.
                 del entered[namespace.id]
                 return self._open_namespace(ctx, namespace, seal, unseal_key, open_seal(seal, unseal_key))
         return self.namespace_seal_status(ctx, name)
@@ -94,10 +98,10 @@ class NamespaceSealOperations:
     async def _open_namespace(
         self, ctx: RequestContext, namespace: Namespace, seal: NamespaceSeal, unseal_key: bytes, key: bytes
     ) -> Response:
-        def mark(step: Context) -> Response:
+        def mark_unsealed(step: Context) -> Response:
             inner = core_context(step)
             current, stored = _sealable(inner, namespace.name)
-            if stored.wrapped_key != seal.wrapped_key:
+            if stored.wrapped_key != seal.wrapped_key:  # The seal was replaced since the shares opened it.
                 raise InvalidRequest(ABSENT)
             if not stored.public_key:
                 inner.view.namespaces.put(structs.replace(current, seal=with_public_key(stored, unseal_key, key)))
@@ -105,7 +109,7 @@ class NamespaceSealOperations:
             emit_namespace(inner.view, "namespace/unseal", namespace)
             return Response()
 
-        await ctx.atomically(mark)
+        await ctx.atomically(mark_unsealed)
         await self.namespace_keys.share(namespace.id, key)
         return _status(seal, Progress(), is_sealed=False)
 
@@ -118,6 +122,7 @@ class NamespaceSealOperations:
         view = ctx.view.within(namespace)
         if not view.is_sealed:
             raise InvalidRequest("namespace is not sealed")
+        # An abandoned namespace is one that is already being deleted without its key.
         if view.namespaces.has_children(namespace) and not (body.force or namespace.is_abandoned):
             raise InvalidRequest("unable to delete namespace containing child namespaces without force")
         namespace_lifecycle.abandon(view)
@@ -140,11 +145,13 @@ def child_named(ctx: RequestContext, path: str) -> Namespace | None:
 def new_seal(text: str, random: Random, term: int) -> tuple[NamespaceSeal, bytes, list[str]]:
     """Return the seal for a configuration in HCL or JSON, the namespace's key, and the shares in hex.
 
+    `term` is the current key term of the cluster's barrier.
+
     Raises:
         InvalidRequest: the configuration is invalid.
     """
     try:
-        total, threshold = _numbers(text)
+        total, threshold = _shares_and_threshold(text)
         SealConfig(total, threshold).validate()
     except (hcl.HclError, InvalidSealConfig) as error:
         raise InvalidRequest(f"{error}; {_FORM}") from None
@@ -157,7 +164,7 @@ def new_seal(text: str, random: Random, term: int) -> tuple[NamespaceSeal, bytes
     return seal, key, [share.hex() for share in shares]
 
 
-def _numbers(text: str) -> tuple[int, int]:
+def _shares_and_threshold(text: str) -> tuple[int, int]:
     blocks = hcl.parse(text).body.blocks("seal") if len(text) <= TEXT_CHARACTERS_MAX else []
     if [block.labels for block in blocks] != [("shamir",)]:
         raise InvalidRequest(_FORM)

@@ -1,7 +1,10 @@
-"""The configurations, keys and grants of a namespace, in the storage of its `sys/`.
+"""The records about the external keys of a namespace, in the storage of its `sys/`.
+
+An *external key* stays in an HSM or in another server. A *configuration* says how to reach that system, and a *key* names one
+of its keys. A *grant* lets one mount use one key.
 
 A grant has its mount's id, so it follows a move within the namespace, and a later mount at the same path does not inherit it.
-A grant for a free path waits for the first mount there.
+A grant for a path without a mount is *waiting*: it goes to the first mount there.
 """
 
 import re
@@ -17,11 +20,11 @@ from conclave.system.lifecycle.external_keys.calls import KeySettings
 from conclave.system.lifecycle.external_keys.settings import Settings, check_key_settings, check_settings
 
 CONFIGS_MAX: Final = 32
-"""Of a namespace. Each may have a process."""
+"""Limit of a namespace's configurations. Each may have a child process, which loads its HSM's library."""
 KEYS_MAX: Final = 256
-"""Of a configuration; they are deleted in one step."""
+"""Limit of a configuration's keys, because its deletion removes them all in one step."""
 GRANTS_MAX: Final = 256
-"""Of a key; also the waiting grants of a namespace."""
+"""Limit of a key's grants, and also of a namespace's waiting grants."""
 NAME_CHARACTERS_MAX: Final = 128
 _NAME: Final = re.compile(rf"\w[\w.-]{{0,{NAME_CHARACTERS_MAX - 1}}}", re.ASCII)
 _CONFIGS: Final = "external-keys/configs"
@@ -33,15 +36,17 @@ class Config(Struct, array_like=True, frozen=True):
     """A stored configuration. New fields go last, with defaults."""
 
     settings: Settings
+    # Both are set when the HSM rejects the PIN, which is then no longer sent (`service.py`). Release 0.4.0 set only the
+    # first, and also for other failures of a login. So with only the first, the PIN is merely suspect.
     is_pin_rejected: bool = False
-    is_rejection_certain: bool = False  # Release 0.4.0 also took other failures of a login for a rejection.
+    is_rejection_certain: bool = False
 
 
 class Key(Struct, array_like=True, frozen=True):
     """A stored key. New fields go last, with defaults."""
 
     settings: KeySettings
-    mount_uuids: tuple[str, ...] = ()
+    mount_uuids: tuple[str, ...] = ()  # the mounts that have a grant for it
 
 
 class Waiting(Struct, array_like=True, frozen=True):
@@ -121,7 +126,7 @@ class KeyTable:
         self._put_waiting({each for each in self._waiting() if not each.is_of(config, key)})
 
     def granted(self, reference: str, mount_uuid: str, mount_path: str) -> KeySettings:
-        """Return the key of a reference, if a mount may use it."""
+        """Return the key of a reference, "CONFIGURATION:KEY"; raise unless the mount has a grant for it."""
         config, _, key = reference.partition(":")
         if not (_NAME.fullmatch(config) and _NAME.fullmatch(key)):
             raise InvalidRequest('invalid key reference: must be "<config name>:<key name>"')

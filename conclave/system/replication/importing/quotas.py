@@ -1,4 +1,9 @@
-"""Rate limits, lease-count quotas, and their settings. The root namespace has those of all namespaces."""
+"""Imports rate limits, lease-count quotas and their settings from a snapshot of Vault or OpenBao (`run.source`).
+
+The root namespace has the quotas of all namespaces. A quota's *scope* is its path and its role. If this cluster already has a
+different quota with the same name or scope, or different settings, that is an *obstacle*: the caller collects these, and
+rejects the import. An error within a `run.item` block only skips that object, and the report names it.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -29,6 +34,8 @@ KNOWN_PATHS: Final = (_CONFIG, _RATE_LIMITS, _LEASE_COUNTS, _HAS_OWN_EXEMPT_PATH
 def import_quotas(run: Import, obstacles: Obstacles) -> None:
     _import_config(run, obstacles)
     table = RateLimitTable(run.view.area(AREA_QUOTAS))
+    # Limits are compared without two fields that do not change their meaning: `revision` differs after each write, and the
+    # values "" and "ip" of `group_by` mean the same.
     own_limits = _OwnQuotas([structs.replace(each, revision=0, group_by="") for each in table.all()])
     for name, record in run.source.records(_RATE_LIMITS):
         with run.item(_RATE_LIMITS + name, "quotas", record):
@@ -47,15 +54,20 @@ def import_quotas(run: Import, obstacles: Obstacles) -> None:
 
 @contextmanager
 def unlimited_leases(run: Import) -> Iterator[None]:
-    """Suspend the lease-count quotas, because a lease that is left out is never revoked. The leader counts afterwards."""
+    """Suspend the lease-count quotas while leases are imported; the leader counts the leases afterwards.
+
+    A quota must not reject an imported lease, because that lease would never be revoked.
+    """
     suspended = leases_of(run.view).quotas.all()
     for quota in suspended:
         leases_of(run.view).quotas.remove(quota.name)
     yield
     for quota in suspended:
         leases_of(run.view).quotas.put(quota)
-    for quota in suspended:  # New leases have the normal path, and the engines that define it are known now.
-        with suppress(InvalidRequest):  # Another quota has that path.
+    # A path may have several spellings, and new leases have the normal one. The engines define that spelling, and they are
+    # known now. So each quota is moved to the normal spelling of its path.
+    for quota in suspended:
+        with suppress(InvalidRequest):  # Another quota has the normal path, so this one keeps its own.
             leases_of(run.view).quotas.put(structs.replace(quota, path=normal_scope(run.view, quota.path)))
 
 
@@ -64,13 +76,14 @@ def _import_config(run: Import, obstacles: Obstacles) -> None:
         with run.item(_CONFIG, "", record):
             settings = Settings(run.view.area(AREA_SETTINGS))
             exempt = record.texts("rate_limit_exempt_paths")
+            # An empty list means the default paths, unless a separate record of the source says that the list is its own.
             if not exempt and (run.source.get(_HAS_OWN_EXEMPT_PATHS) or b"").strip() != b"true":
                 exempt = QuotaSettings().exempt_paths
             imported = QuotaSettings(
-                record.flag("enable_rate_limit_audit_logging"),
-                record.flag("enable_rate_limit_response_headers"),
-                _without_slashes(exempt),
-                _without_slashes(record.texts("absolute_rate_limit_exempt_paths")),
+                is_rejection_audited=record.flag("enable_rate_limit_audit_logging"),
+                has_response_headers=record.flag("enable_rate_limit_response_headers"),
+                exempt_paths=_without_slashes(exempt),
+                absolute_exempt_paths=_without_slashes(record.texts("absolute_rate_limit_exempt_paths")),
             )
             if settings.quotas not in (imported, QuotaSettings()):
                 obstacles.add(f"the settings in {_CONFIG}")
@@ -101,7 +114,10 @@ def _scope_of(record: Record) -> tuple[str, str, bool | None]:
     namespace = record.text("namespace_path")
     path = ("" if namespace == ROOT_NAME else namespace) + record.text("mount_path") + record.text("path_suffix")
     inheritable = None if record.get("inheritable") is None else record.flag("inheritable")
-    return path, record.text("role").lower(), None if inheritable == (not path) else inheritable
+    is_inheritable_by_default = not path
+    if inheritable == is_inheritable_by_default:
+        inheritable = None
+    return path, record.text("role").lower(), inheritable
 
 
 class _OwnQuotas:
@@ -112,7 +128,7 @@ class _OwnQuotas:
         self._scopes = Scopes(quotas)
 
     def admit(self, quota: Scoped, obstacles: Obstacles) -> bool:
-        """Tell whether no other quota has this name or this scope; if one has, that is an obstacle."""
+        """Tell whether a quota may be stored. If a different one has its name or its scope, add that one to `obstacles`."""
         for own in (self._by_name.get(quota.name), self._scopes.at(scope_of(quota))):
             if own is not None and own != quota:
                 obstacles.add(f"the quota {own.name}")

@@ -1,7 +1,11 @@
-"""The page of a folder, and the ways to a name that somebody has typed.
+"""The page of a folder of secrets, and the pages that complete or open a name that somebody has typed.
 
 A name is shown if the token's policies cover it, and linked if its page has something for the token. A folder that cannot
 be listed shows the paths below it that the policies name.
+
+`rules` are the token's rules that lead into a folder, by their paths below it: "db", "shop/*", "+/mail". A rule's *starting
+point* is the secret that it names, or the folder before its first wildcard. `store.py` hides the differences between kv's
+versions and the cubbyhole.
 """
 
 import re
@@ -29,7 +33,7 @@ EXAMINED_NAMES_MAX: Final = 10 * PAGE_NAMES
 """Names that one page checks against the token's policies; with many hidden ones, the page is shorter."""
 
 ANY_NAME: Final = "new-secret"
-"""A name to ask for the rights at secrets of a folder in general."""
+"""A made-up name. The token's rights at this name in a folder stand for its rights at that folder's secrets in general."""
 
 
 class Entry(NamedTuple):
@@ -40,7 +44,7 @@ class Entry(NamedTuple):
 
 async def folder_page(ctx: PageContext, folder: str) -> Response:
     store = Store(ctx)
-    store.follow(folder)
+    store.follow(folder)  # The open page is updated when a secret below the folder changes.
     list_path = store.path("metadata", folder)
     permissions = await ctx.api.permissions([list_path, *store.paths_above(folder), *store.paths_of(folder + ANY_NAME)])
     rules = await rules_below(store, folder)
@@ -71,7 +75,7 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
         next_after=next_after,
         is_searchable=bool(store.mount.engine and store.mount.engine.searchable),
         is_listed=listing is not None,
-        patterns=sorted(rule for rule in rules if not starting_point(rule))[:PAGE_NAMES],
+        patterns=sorted(rule for rule in rules if not starting_point(rule))[:PAGE_NAMES],  # rules that get no link
         can_create=may.create or _has_creating_rule(rules),
         current_tab="" if folder else "Secrets",
     )
@@ -106,11 +110,15 @@ def _starting_points(rules: Iterable[str], after: str) -> Listing:
     """Return the paths that rules name, in place of a listing."""
     names = sorted(name for name in set(map(starting_point, rules)) if name > after)
     shown = names[:EXAMINED_NAMES_MAX]
-    return Listing(shown, {}, shown[-1] if len(shown) < len(names) else "")
+    next_after = shown[-1] if len(shown) < len(names) else ""
+    return Listing(shown, info={}, next_after=next_after)
 
 
 def _span(listing: Listing | None, secrets: Sequence[str]) -> int:
-    """Return the number of listed names from the first shown secret to the last, with folders and hidden names."""
+    """Return the number of listed names from the first shown secret to the last, with folders and hidden names.
+
+    `facts_of` must list that many names to cover all shown secrets.
+    """
     if listing is None or not secrets:
         return 0
     return sum(secrets[0] <= each <= secrets[-1] for each in listing.names)
@@ -147,22 +155,23 @@ def _folders_on_the_way(rules: Iterable[str]) -> set[str]:
 
 
 def _entry(store: Store, permissions: Permissions, folder: str, name: str, ways: Collection[str]) -> Entry | None:
-    """Return the row of a name; `ways` are the folders that rules lead through."""
+    """Return the row of a name, or None if it is hidden; `ways` are the folders that rules lead through."""
     full = folder + name
     is_listable = store.may_list(permissions, full)
     if is_folder(name):
         leads_to_rule = name in ways or "+/" in ways  # In a rule, "+" matches any folder.
         is_usable = is_listable or leads_to_rule or any(store.rights(permissions, full + ANY_NAME))
-        return Entry(name, store.url(full), is_listable) if is_usable else None
+        return Entry(name, store.url(full), is_expandable=is_listable) if is_usable else None
     if any(store.rights(permissions, full)):
         return Entry(name, store.url(full))
-    return Entry(name, "") if is_listable else None
+    return Entry(name, url="") if is_listable else None
 
 
 @secret_page("go")
 async def go_to(ctx: PageContext, name: str) -> Response:
     """Lead to a typed secret or folder, or else to its place in the list."""
     typed = clean_value(ctx.query.get("query", ""))
+    # A pasted link of Vault's web interface leads to the same path on this server.
     if of_vault := re.fullmatch(f"https?://[^/]+({ROOT}{VAULT_PREFIX}.*)", typed):
         return ctx.redirect(own_address(of_vault[1]))
     store, target = await place_from(Store(ctx), name, typed)
@@ -209,9 +218,10 @@ async def _entries_from(store: Store, folder: str, start: str) -> list[Entry]:
 
 @page("{name...}", engine=VERSIONED)
 async def command_line_path(ctx: PageContext, name: str) -> Response:
-    """Lead from a path without an area, as `conclave kv` takes it, to its page."""
+    """Lead from a path without `data/` or `metadata/`, as `conclave kv` takes it, to its page."""
     if name in ("", "metadata"):
         return await folder_page(ctx, "")
+    # `config` is the mount's own setting, not a secret. It gets the page that is derived from the engine's declarations.
     if name == "config" and (declared := routing.find(routing.ANY_ENGINE, "GET", "", name)):
         route, arguments = declared
         return await route.handler(ctx, **arguments)

@@ -1,4 +1,4 @@
-"""What the tools share: their tabs, and a page with one form."""
+"""What the tools for wrapping, random bytes and hashes share: their tabs, and a page with one form."""
 
 from typing import Any, Final
 
@@ -22,7 +22,8 @@ _FOR_EVERYBODY: Final = (UNWRAP, LOOKUP)
 @page("sys/tools")
 @page("sys/wrapping")
 async def first_tool(ctx: PageContext) -> Response:
-    return ctx.redirect(ctx.url((await _usable(ctx))[0]))
+    usable = await _usable(ctx)  # never empty, because it has `_FOR_EVERYBODY`
+    return ctx.redirect(ctx.url(usable[0]))
 
 
 async def tool_page(ctx: PageContext, template: str, form: Form, **values: Any) -> Response:

@@ -8,8 +8,8 @@ Each request has a number, its *context*, which the response repeats. If a round
 its request is repeated with a new context. A response to any of these requests completes the round, because the round's
 reads had arrived before each of them. Deadlines are checked together with these repetitions, so a read needs no timer.
 
-The owner (`driver.py`, or `external/replica.py`) sends the requests. It calls `advance` after `join`, and `retry` while
-`is_waiting`. With Raft, contexts start at a random value, so that a response to an earlier process matches nothing.
+The owner (`driver.py`, or `external/replica.py`) sends the requests. It calls `advance` after `join`, and `retry` at
+intervals. With Raft, contexts start at a random value, so that a response to an earlier process matches nothing.
 """
 
 import asyncio

@@ -50,9 +50,8 @@ class Worker:
 
     def halt(self, seconds_max: float) -> bool:
         """Let the current step finish, and allow no further one in the thread; return whether it finished in time."""
-        return self._stepping.acquire(
-            timeout=seconds_max
-        )  # It is never released, so `_run` blocks before its next step.
+        # The lock is never released, so `_run` blocks before its next step.
+        return self._stepping.acquire(timeout=seconds_max)
 
     def _run(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:
         try:

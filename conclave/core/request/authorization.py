@@ -66,9 +66,8 @@ from conclave.sdk.errors import (
 USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
 _CANNOT_WAIT: Final = "operations on one node, a loaded snapshot or a DR secondary cannot wait for one"
 _UPDATE: Final = Operation.UPDATE
-_NO_ROUTE: Final = Declaration(
-    "", Operation.READ
-)  # It has the defaults for the audit record of a path without a route.
+# This has the defaults for the audit record of a path without a route.
+_NO_ROUTE: Final = Declaration("", Operation.READ)
 
 
 class NeedsLeader(Exception):
@@ -257,9 +256,8 @@ class Authorizer:
             use_approval(RequestContext(plan, request, view, record, self._runtime), operation, group)
         elif plan.is_local or request.snapshot is not None or self._planner.is_secondary:
             raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, but {_CANNOT_WAIT}")
-        elif (
-            request.is_approval_unwanted
-        ):  # The client prefers a denial to waiting, and matches the end of this message.
+        elif request.is_approval_unwanted:
+            # The client prefers a denial to waiting, and matches the end of this message.
             advice = f"{NEEDS_REASON}, because " if group.requires_reason and not request.approval_reason else ""
             raise PermissionDenied(f"permission denied: {advice}{NEEDS_APPROVAL}")
         else:

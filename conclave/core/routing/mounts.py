@@ -106,9 +106,8 @@ class Mount(Struct, array_like=True, frozen=True):
     # Only for the type `generic`: whether it is a kv of version 2. Earlier releases ignored that type's option `version`. So
     # a mount from then may have the option "2", and still hold data of version 1.
     is_versioned: bool = False
-    is_recovered: bool = (
-        False  # whether it was recovered from a snapshot; `created_ns` is then the time of that recovery
-    )
+    # Whether it was recovered from a snapshot. `created_ns` is then the time of that recovery.
+    is_recovered: bool = False
 
     @property
     def is_auth(self) -> bool:

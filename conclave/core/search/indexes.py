@@ -105,9 +105,8 @@ class Indexes:
                 if self.size_bytes > INDEX_BYTES_MAX:
                     self._drop_largest()
                 yield
-        except (
-            Exception
-        ):  # The failed step has taken a change from the index's list, so the index would miss it for ever.
+        except Exception:
+            # The failed step has taken a change from the index's list, so the index would miss it for ever.
             self._drop(index)
             raise
 

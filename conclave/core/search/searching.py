@@ -72,9 +72,8 @@ class Result(Struct, frozen=True, omit_defaults=True):
     path: str
     version: int
     matches: Matches
-    deleted: bool = (
-        False  # whether its newest version is deleted or destroyed; False unless the token sees its metadata
-    )
+    # Whether its newest version is deleted or destroyed. It is False unless the token sees its metadata.
+    deleted: bool = False
 
 
 class Search:
@@ -168,9 +167,8 @@ class Search:
         disclosures = engine.searchable.disclosures
         typed = [path.lstrip("/").removeprefix(mount.path) for path in self._query.paths]
         visibility = Visibility(self._acl, mount.path, disclosures, prefix, wrap_ttl_seconds, typed=typed)
-        yield from visibility.approach(
-            prefix
-        )  # This judges the prefix's folders in steps, so that the next call is quick.
+        # This judges the prefix's folders in steps, so that the next call is quick.
+        yield from visibility.approach(prefix)
         for folder in visibility.unknown_folders(prefix):
             if folder is None:  # the end of a step
                 yield

@@ -32,7 +32,8 @@ SCRAM: Final = "scram-sha-256"
 def with_safe_defaults(ctx: Context, before: Connection | None, written: Connection) -> Connection:
     """Return a connection that a client writes, with the defaults that it gets. `before` is the stored one, if any.
 
-    A new connection gets both defaults. A stored one that lacks a default gets it only if that should not break it.
+    A new connection gets both defaults. A stored one that needs a default off keeps it off. But a new host or a removed
+    opt-out turns on the default of TLS, and another plugin turns on that of SCRAM.
     """
     if before is None or not _keeps_old_tls(ctx, before, written):
         written = structs.replace(written, defaults_to_tls=True)

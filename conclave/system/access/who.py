@@ -151,9 +151,8 @@ async def _requests(reader: Reader, routes: list[Resolved]) -> AsyncIterator[Res
         namespace_length = len(route.whole_path) - len(route.path)
         for named_path in named_paths[:NAMES_MAX]:
             whole_path = reader.view.namespace.path + named_path
-            if (
-                whole_path not in route.besides
-            ):  # Those paths have routes of their own, like `keys/import` for `keys/+`.
+            # The paths in `besides` have routes of their own, like `keys/import` for `keys/+`.
+            if whole_path not in route.besides:
                 yield structs.replace(route, path=whole_path[namespace_length:], whole_path=whole_path)
 
 

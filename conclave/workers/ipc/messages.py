@@ -102,7 +102,7 @@ class Log(_Message):
 
 
 class Used(_Message):
-    """Record that these secrets and roles were used, for the node's reports (`core/uses/`)."""
+    """Record that these secrets and roles were used, for the node's reports (`core/uses/`). No reply."""
 
     notes: list[Note]
     dropped: int  # the number of further uses, for which the worker had no room

@@ -138,8 +138,8 @@ class Mirror:
     def _is_early(self) -> bool:
         """Tell whether the next flush will probably include many more entries, so that a job should wait for them."""
         # For example, the last two flushes ended at 100 and 200, so the next will probably end near 300. A job at 210 would
-        # free only ten entries then. So the job waits until 280 (`JOB_SHARE`), unless the overlay still has
-        # entries up to 100.
+        # leave the next 90 entries in memory for another flush. So the job waits until 280 (`JOB_SHARE`), unless the
+        # overlay still has entries up to 100.
         has_missed_a_flush = self.overlay.durable_index < self._previous_flush_index
         unflushed = self.overlay.applied_index - self._last_flush_index
         flushed = self._last_flush_index - self._previous_flush_index

@@ -170,9 +170,8 @@ def _has_left_role(reader: Reader, subject: Subject, name: str) -> bool:
 def _is_deleted(reader: Reader, subject: Subject, about: dict[str, Any]) -> bool:
     if subject.kind is SubjectKind.ROLE:  # After a role's deletion, its name has another id.
         return subject.id != reader.grants.role_id(subject.mount_uuid, subject.role_name)
-    return (
-        subject.kind is SubjectKind.ENTITY and not about["login"]
-    )  # An entity without a usable login counts as deleted.
+    # An entity without a usable login counts as deleted.
+    return subject.kind is SubjectKind.ENTITY and not about["login"]
 
 
 async def _about(reader: Reader, subject: Subject) -> dict[str, Any] | None:

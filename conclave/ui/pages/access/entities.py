@@ -51,9 +51,8 @@ async def show_entity(ctx: PageContext, key: str) -> Response:
 @identities.record_action("disable", ENTITY)
 @identities.record_action("enable", ENTITY)
 async def switch(ctx: PageContext, key: str) -> Response:
-    entity = await identities.read(
-        ctx, key
-    )  # This raises for an unknown name, for which the write would create an entity.
+    # The read raises for an unknown name, for which the write would create an entity.
+    entity = await identities.read(ctx, key)
     is_disabled = ctx.form["action"] == "disable"
     await ctx.api.write(ctx.path, {"disabled": is_disabled})
     return ctx.redirect(ctx.url(ctx.path), f"{'Disabled' if is_disabled else 'Enabled'} {filters.known_as(entity)}.")

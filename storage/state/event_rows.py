@@ -11,8 +11,8 @@ key of a row has these bytes:
 
 So the keys alone tell the age and the size of the log, and let a node skip rows that no subscriber wants.
 
-`EVENT_TABLE` and `RECORDING_KEY` are the same in every cluster. So a restore can find and drop the rows in a snapshot without
-having that snapshot's encryption keys.
+`EVENT_TABLE` and `RECORDING_KEY` are the same in every cluster. A restore finds the rows in a snapshot by `EVENT_TABLE`, so
+it can drop them without that snapshot's encryption keys.
 """
 
 import struct

@@ -317,7 +317,10 @@ def list_findings(call: Call, report: Report) -> None:
 
 
 def _paths(call: Call, remote: Remote, folder: Folder, report: Report, *, is_deletion: bool = False) -> list[str]:
-    """Return the secrets that the first argument means. With -recursive, `shop` includes the secret `shop`; `shop/` not."""
+    """Return the secrets that the first argument means. With -recursive, a slash at its end leaves only the folder.
+
+    So `shop` then includes the secret `shop`, and `shop/` does not.
+    """
     if not call.flags.boolean("recursive"):
         check_folder(call, KvPath(*folder), tolerates_folder=is_deletion)
         is_known_to_be_missing = exists(remote, folder) is False  # None: the token cannot find out

@@ -117,9 +117,8 @@ def deletion_step(view: StateView, limit: int) -> bool:
             abandon(view.within(child))
             return True
     else:  # Its mounts are disabled first, and their leases must end.
-        if (
-            view.is_sealed or next_clearing_ns(view) is not None
-        ):  # The latter: revoked leases still await their deletion.
+        # `next_clearing_ns` gives a time while revoked leases still await their deletion.
+        if view.is_sealed or next_clearing_ns(view) is not None:
             return False
         mount = next((each for each in view.router.mounts if each.path not in FIXED_PATHS), None)
         if mount is not None:

@@ -44,7 +44,7 @@ class DeferredAudit(Struct, kw_only=True):
 
     Attributes:
         is_audited: whether there are audit devices; the owner sets it. Without devices, `subject` and `denial` stay None.
-        describe: set if the token was authorized, so that `reading.py` can pass the decision on to a `RequestAudit`.
+        describe: set if the token was authorized, so that `core/node/reads.py` can pass the decision to a `RequestAudit`.
         denial: the error, if the token was denied.
     """
 

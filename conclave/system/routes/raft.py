@@ -4,7 +4,7 @@ A new node joins in three requests. The operator sends it `join`. The node then 
 which it can decrypt only with the unseal key, and proves that in `bootstrap/answer`.
 
 A read with `writes=True` changes nothing here; the option makes it run on the leader, whose view it shows. `Works` explains
-the flags of each route. `lifecycle.vault` is this node's `VaultNode`.
+the flags of each route. `lifecycle.vault` is this node's core, a `Vault`.
 
 JSON recorded from a real server; where its consensus differs from this server's (for instance, its standbys may return
 outdated state), the operation says so.

@@ -156,7 +156,7 @@ def _remove_orders(storage: Storage, account: Account | None, orders: list[Order
         UNPROVEN_ORDERS.discard(storage, order.id)
         storage.delete(SERIALS + order.serial if order.serial else order.unfinished_path)
         storage.delete(ORDERS + order.id)
-    if account is not None:  # A new account may have displaced it.
+    if account is not None:  # It is None if a new account has displaced it (`strangers.py`).
         removed = {order.id for order in orders}
         account.open_names -= sum(limits.Usage.of(order).open_names for order in orders)
         account.order_count -= len(removed)

@@ -173,6 +173,7 @@ class AuthorityOperations(Engine):
         check_key(role, csr.kind)
         subject, own_extensions = _intermediate_content(ctx, issuer, body, csr)
         # An intermediate may outlive its issuer, unless the request asks for the issuer's own rule, which "" selects.
+        # An issuer's rule `always_enforce_err` applies in any case.
         behavior = "" if body.enforce_leaf_not_after_behavior else "permit"
         period = validity(ctx, role, body, issuer, behavior)
         _, not_after = period

@@ -29,7 +29,7 @@ BATCHES_MAX: Final = 2
 BATCH_INPUTS_MAX: Final = 64
 """Limit of the messages in a batch. A further one starts a new batch."""
 GATHERED_INPUTS_MAX: Final = 32
-"""A batch of this size does not wait to grow further. Its callers then store their results together, which delays reads."""
+"""A batch of this size does not wait to grow further, because reads wait while its callers store their results."""
 BATCHED_BYTES_MAX: Final = 16 * 1024
 """A longer message gets a call of its own."""
 _DEFAULT_ADDRESS: Final = "https://127.0.0.1:8200"

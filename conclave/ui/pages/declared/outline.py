@@ -9,7 +9,8 @@ sorts the endpoints into three kinds, which together are the engine's `Outline`:
 * Every other pattern is an operation, of the mount or of a collection's items: `tidy`, `creds/{name}`.
 
 A pattern is *offered* if pages link to it. These are not offered, although their addresses have pages: unauthenticated paths,
-those in `Engine.unlisted`, and *second spellings*, whose handlers all serve earlier patterns, too.
+those in `Engine.unlisted`, those whose last placeholder is optional, and *second spellings*, whose handlers all serve earlier
+patterns, too.
 
 A *hint* is what an engine says about a handler with the decorator `hints`. Without one, this module guesses from the pattern.
 """

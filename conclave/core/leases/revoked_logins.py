@@ -1,8 +1,11 @@
 """Finds the tokens of deleted users and roles, which are already invalid, so that they and their leases can be deleted.
 
-No index leads from a user or a role to its tokens. So one walk goes through the leases of the auth method, and those of
-created tokens, for all names that wait. A name that arrives during a walk also waits for the next one, because this one may
-have passed its tokens.
+When a user or a role is deleted, `add_name` stores its name in a `RevokedLogins`, which makes its tokens invalid at once.
+The name then *waits* there until the tokens are deleted. `core/tokens/origins.py` defines `Selector` and `Origin`.
+
+No index leads from a user or a role to its tokens. So a *walk* visits the leases of the auth method in limited steps, and
+then those below `auth/token/`, where the orphans of its users are. One walk serves all waiting names of a selector. A name
+that arrives during a walk is *late*: the walk may have passed its tokens, so the name also waits for the next walk.
 """
 
 from typing import Final
@@ -32,7 +35,7 @@ def add_name(view: StateView, selector: Selector, name: str) -> None:
     others = [each for each in revoked.logins if each is not entry]
     added = {selector.normalized(name): view.now_ns}
     if entry is None:
-        entry = RevokedLogins(selector, added, walk_for(view, selector.prefix))
+        entry = RevokedLogins(selector, times_ns=added, walk=walk_for(view, selector.prefix))
     elif len(entry.times_ns) < NAMES_MAX:
         entry = structs.replace(entry, times_ns=entry.times_ns | added, late_names=sorted({*entry.late_names, *added}))
     else:
@@ -44,28 +47,38 @@ def add_name(view: StateView, selector: Selector, name: str) -> None:
 def walk_for(view: StateView, prefix: str) -> Walk:
     """Return the walk through the tokens of an auth method, and then through the orphans; empty if there are none."""
     leases = view.area(AREA_LEASES).directory
+    # A walk takes its directories from the end of the list, and the cursor b"" is the start of a directory. For a token
+    # role, both directories are the same, so `dict.fromkeys` removes one.
     return [(each, b"") for each in dict.fromkeys((TOKEN_PATH, prefix)) if leases.exists(each)]
 
 
 def next_leases(view: StateView, limit: int, skip: int = 0) -> tuple[list[LeaseRecord], int]:
-    """Go on with a walk. Return the leases that the caller must revoke, and the number of those that were examined."""
+    """Continue the first walk, and store its progress.
+
+    Args:
+        limit: the most names of leases and directories to examine.
+        skip: the number of walks to pass over, because their steps have failed.
+
+    Returns:
+        the leases that the caller must revoke, and the number of names that were examined.
+    """
     revoked = revoked_in(view)
     if len(revoked.logins) <= skip:
         return [], 0
-    first = revoked.logins[skip]
-    leases, walk, looked_at = walk_leases(view, first.walk, limit)
-    remaining = [each for each in revoked.logins if each is not first]
-    if walk:
-        remaining.insert(0, structs.replace(first, walk=walk))
-    elif first.late_names:
-        times_ns = {name: first.times_ns[name] for name in first.late_names}
-        remaining.append(RevokedLogins(first.selector, times_ns, walk_for(view, first.selector.prefix)))
+    entry = revoked.logins[skip]
+    leases, rest_of_walk, looked_at = walk_leases(view, entry.walk, limit)
+    remaining = [each for each in revoked.logins if each is not entry]
+    if rest_of_walk:
+        remaining.insert(0, structs.replace(entry, walk=rest_of_walk))
+    elif entry.late_names:  # The walk is over. A new one for the late names goes to the end of the queue.
+        times_ns = {name: entry.times_ns[name] for name in entry.late_names}
+        remaining.append(RevokedLogins(entry.selector, times_ns, walk_for(view, entry.selector.prefix)))
     store_revoked(view, structs.replace(revoked, logins=remaining))
-    return [each for each in leases if _is_revoked(view, each, first)], looked_at
+    return [each for each in leases if _is_revoked(view, each, entry)], looked_at
 
 
 def _is_revoked(view: StateView, lease: LeaseRecord, revoked: RevokedLogins) -> bool:
-    """The lease knows the role of a login, even if the method leaves that out of the token's metadata."""
+    # The lease is checked first: it has the role of a login even if the auth method leaves the role out of the metadata.
     if revoked.has_ended(Origin(lease.id, role=lease.role), lease.arrived_ns):
         return True
     token = view.area(AREA_TOKENS).get(lease.token, TokenRecord) if lease.token else None
@@ -76,6 +89,7 @@ def origins_of(view: StateView, creator: TokenRecord) -> tuple[Origin, ...]:
     """Return the users and roles of a token and of its ancestors in its namespace, for an orphan that must end with them."""
     found: list[Origin] = []
     token: TokenRecord | None = creator
+    # A released token was revoked without its children. They count as orphans, so the chain of ancestors ends there.
     while token is not None and not token.is_released:
         for origin in (*_own_origin(view, token), *token.origins):
             if origin not in found:
@@ -86,7 +100,8 @@ def origins_of(view: StateView, creator: TokenRecord) -> tuple[Origin, ...]:
 
 
 def _own_origin(view: StateView, token: TokenRecord) -> list[Origin]:
-    if token.path.startswith(TOKEN_PATH):  # Its creator has chosen its metadata.
+    # The metadata of a token from `auth/token/` is chosen by its creator, and so names no user. Only its token role counts.
+    if token.path.startswith(TOKEN_PATH):
         return [Origin(token.path, role=token.role)] if token.role else []
     lease = leases_of(view).lookup(token.lease_id)
     return [Origin(token.path, token.meta, lease.role if lease else "")]

@@ -1,11 +1,15 @@
-"""The forms in which clients hold the tokens of an imported Vault or OpenBao.
+"""Reads the tokens that clients still hold from an imported Vault or OpenBao, which is called the *source*.
+
+An imported service token is stored under the hash of its *id*. Often the client's text is that id, but the source also
+issues these forms:
 
     long     `hvs.` and a protobuf message that contains the token's id
     JWT      a wrapping token, with the id as `jti`
     batch    `hvb.` or `b.`, and a protobuf message that is encrypted with a key of the source's barrier
 
 The first two show the id to their holder, and the source accepts that id alone. So their signatures protect nothing, and are
-not checked. Only tokens of the root namespace have these two forms.
+not checked. Only tokens of the root namespace have these two forms. A batch token has neither an id nor a record, so the
+import keeps the source's keys to decrypt it.
 
 The messages are read by hand, so that no request waits for the protobuf library to load.
 
@@ -33,7 +37,7 @@ BATCH_KEYS: Final = IMPORTED_KEYS
 """The name of the record with the `BatchKeys`, in the root namespace."""
 BATCH_PREFIXES: Final = ("hvb.", "b.")
 SHORT_CHARACTERS_MAX: Final = 64
-"""Every text of these forms is longer, and every random id is shorter."""
+"""Every text of the three forms above is longer than this, and every random id is shorter."""
 LONG_CHARACTERS_MAX: Final = 256
 JWT_CHARACTERS_MAX: Final = 2048
 
@@ -41,7 +45,7 @@ _LONG_PREFIX: Final = "hvs.CAES"  # with the message's version, 1
 _JWT_PREFIX: Final = "eyJ"
 _BARRIER_VERSION: Final = b"\x02"
 _BATCH_TYPE: Final = 2
-_VARINT = 0
+_VARINT = 0  # This and `_BYTES` are protobuf's wire types.
 _BYTES = 2
 _VARINT_BITS_MAX: Final = 70
 
@@ -49,8 +53,8 @@ _VARINT_BITS_MAX: Final = 70
 class BatchKeys(Struct, array_like=True, frozen=True):
     """The keys of the source's barrier, which only open its batch tokens. New fields go last, with defaults."""
 
-    keys: list[tuple[int, bytes]]  # with their terms, which repeat after imports from several sources
-    imported_ns: int  # later tokens are rejected
+    keys: list[tuple[int, bytes]]  # (key term, key); after imports from several sources, a term can occur twice
+    imported_ns: int  # tokens that were created after this time are rejected
     expires_ns: int
     ahead_ns: int = 0  # the cluster's time minus the source's, at the import
 
@@ -83,6 +87,7 @@ def token_id_in(text: str) -> str:
         return text
     try:
         if text.startswith(_LONG_PREFIX) and len(text) <= LONG_CHARACTERS_MAX:
+            # Field 3 of the outer message is an inner message, whose field 1 is the id.
             signed = _Message(_decoded(text.partition(".")[2]))
             return _Message(signed.data(3)).text(1) or text
         if text.startswith(_JWT_PREFIX) and len(text) <= JWT_CHARACTERS_MAX:
@@ -95,7 +100,10 @@ def token_id_in(text: str) -> str:
 
 
 def open_batch(text: str, keys: BatchKeys) -> BatchToken | None:
-    """Return the content of a batch token without its namespace's suffix; None unless Conclave accepts it."""
+    """Return the content of a batch token; None unless Conclave accepts it.
+
+    The caller has removed the suffix with the namespace's id from `text`.
+    """
     try:
         plaintext = _decrypted(_decoded(text.partition(".")[2]), keys)
         token = None if plaintext is None else _batch_token(_Message(plaintext), keys.ahead_ns)
@@ -106,6 +114,7 @@ def open_batch(text: str, keys: BatchKeys) -> BatchToken | None:
 
 
 def _decrypted(value: bytes, keys: BatchKeys) -> bytes | None:
+    # Several keys may have the token's term, so each of those is tried. None means that no key fits.
     term = int.from_bytes(value[:4])
     version = value[4:5]
     nonce = value[5:17]
@@ -137,7 +146,8 @@ def _batch_token(message: _Message, ahead_ns: int) -> BatchToken | None:
         scope = f"openid {internal_meta.get('scopes', '')}".rstrip()
         meta |= {"client_id": internal_meta["client_id"], "sub": entity_id, "scope": scope}
         return BatchToken([], f"identity/{path}", created_ns, expires_ns, namespace_id, meta)
-    if message.data(20) or message.number(21):  # Conclave has no inline policies, and always applies the entity's
+    # Field 20 is an inline policy, and field 21 turns off the policies of the token's entity. Conclave supports neither.
+    if message.data(20) or message.number(21):
         return None
     return BatchToken(
         message.texts(4),
@@ -176,7 +186,7 @@ class _Message:
         return self._numbers.get(field, 0)
 
     def data(self, field: int) -> bytes:
-        return (self._data[field] or [b""])[-1]
+        return (self._data[field] or [b""])[-1]  # If a field occurs more than once, its last value counts.
 
     def text(self, field: int) -> str:
         return self.data(field).decode()
@@ -185,10 +195,13 @@ class _Message:
         return [each.decode() for each in self._data[field]]
 
     def text_map(self, field: int) -> dict[str, str]:
+        # A map is a repeated message, with the key in field 1 and the value in field 2.
         return {entry.text(1): entry.text(2) for entry in map(_Message, self._data[field])}
 
 
 def _fields(encoded: bytes) -> Iterator[tuple[int, int | bytes]]:
+    # Each field starts with two integers. The first is its tag: the lowest three bits are the wire type, and the others are
+    # the field's number. The second is the value of a `_VARINT` field, or the length of the `_BYTES` that follow.
     position = 0
     while position < len(encoded):
         tag, position = _varint(encoded, position)
@@ -204,6 +217,7 @@ def _fields(encoded: bytes) -> Iterator[tuple[int, int | bytes]]:
 
 def _varint(encoded: bytes, position: int) -> tuple[int, int]:
     """Return an integer, and the position after it."""
+    # Each byte has seven bits of the integer, lowest first. Its highest bit is set if another byte follows.
     number = 0
     for shift, byte in zip(range(0, _VARINT_BITS_MAX, 7), encoded[position : position + 10], strict=False):
         number |= (byte & 0x7F) << shift

@@ -1,9 +1,14 @@
-"""DR operation tokens: root tokens for the paths of one secondary, which cannot write to the replicated token store.
+"""DR operation tokens: root tokens for the few routes that a secondary serves. DR means disaster recovery.
 
-A *stopped* cluster uses them, too: one that serves no logins because its archive has writes that it lacks
+A *secondary* is a cluster that replicates another one. It cannot write to the replicated token store, so it cannot issue an
+ordinary token for its operator. Instead, it keeps the hashes of its operation tokens in one *local* record, which replication
+does not replace (`core/state/local_records.py`).
+
+A *stopped* cluster uses these tokens, too: one that serves no logins because its archive has writes that it lacks
 (`core/state/loss.py`).
 
-One local record has their hashes. Source: Vault's page "DR operation tokens".
+Each route declares by `Works` flags where it is served, and `Places` looks up the flags of a request.
+Source: Vault's page "DR operation tokens".
 """
 
 from hashlib import sha256
@@ -27,15 +32,18 @@ from conclave.sdk.names import ROOT
 
 FIELD: Final = "dr_operation_token"
 OPERATION_TOKENS_MAX: Final = 16
-"""A further one replaces the oldest."""
+"""The most operation tokens of a cluster. A further one replaces the oldest."""
 OPERATION_TOKEN: Final = TokenRecord("", "", [ROOT], "", 0, display_name="dr-operation")
-"""Stands for each of them."""
+"""The record for every request with an operation token. It is never stored, and has no name, accessor or path."""
 FOR_REPAIRS: Final = Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE
-"""A cluster that is behind its archive serves only routes with one of these, also with an operation token."""
+"""A stopped cluster serves only the routes that have one of these flags. It accepts an operation token for them."""
 
 
 def take_token_field(request: Request, places: Places) -> None:
-    """Move `dr_operation_token` out of a request's body; it replaces the header's token."""
+    """Remove `dr_operation_token` from a request's body, and make it the request's token instead of the header's.
+
+    This applies only to the routes that a secondary serves.
+    """
     body = request.body
     if not (request.path.startswith(SYSTEM_PATH) and len(body) <= FIELDS_BYTES_MAX and FIELD.encode() in body):
         return
@@ -47,12 +55,13 @@ def take_token_field(request: Request, places: Places) -> None:
         raise InvalidRequest(f"{FIELD} must be a string")
     request.body = msgspec.json.encode(fields)
     request.token = clean_value(token) or request.token
-    if request.path == "sys/storage/raft/configuration":  # Vault's `list-peers -dr-token` posts, to have a body.
+    # This route is a read, but Vault's `list-peers -dr-token` sends a POST, because the token needs a body.
+    if request.path == "sys/storage/raft/configuration":
         request.operation = Operation.READ
 
 
 def is_operation_token(view: StateView, request: Request, places: Places, works: Works = Works.ON_SECONDARY) -> bool:
-    """Tell whether a request has an operation token that is valid for its route."""
+    """Tell whether a request has a valid operation token, and its route has one of the flags in `works`."""
     return bool(works & places.of(request.path, request.operation)) and _hash(request.token) in _hashes(view)
 
 

@@ -1,11 +1,16 @@
-"""The users, roles and auth methods with whose deletion a token ends, and the times of those deletions.
+"""Makes a token invalid when the user, role or auth method that it comes from is deleted.
+
+An `Origin` says where a token comes from. A deletion is described by a name and a `Selector`, which says where an origin has
+that name. For example, the deletion of the user "ada" with `Selector("auth/userpass/", "username")` ends the earlier tokens
+with `Origin("auth/userpass/login/ada", {"username": "ada"})`. Disabling or moving an auth method counts as the deletion of
+the name `EVERYBODY`, which all its tokens have.
 
 A service token is deleted soon after its user or role (`core/leases/revoked_logins.py`). A batch token has no record to
-delete, so each use compares it with a lasting record of the deletion. Service tokens never read these records. Disabling or
-moving an auth method counts as the deletion of a name that all its tokens have.
+delete. So this module stores the time of each deletion for good, and each use of a batch token is compared with those times.
+Service tokens never read these records, which are in the area `tokens`:
 
-Area `tokens`: `ended-methods/<hash of an auth method's path>` the selectors that have had a deletion there,
-`ended-logins/<hash of the selector and the name>` the time of the last one.
+    ended-methods/<hash of an auth method's path>      the selectors that have had a deletion there
+    ended-logins/<hash of the selector and the name>   the time of the last deletion of that name
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,7 +23,7 @@ from conclave.sdk.engine import Storage
 from conclave.sdk.names import AUTH_PREFIX
 
 EVERYBODY: Final = "*"
-"""The name of every token for a selector without a key."""
+"""A selector whose `key` is None finds this name in every token of its auth method."""
 _TIME_BYTES: Final = 8
 
 
@@ -34,7 +39,7 @@ class Selector(Struct, array_like=True, frozen=True):
     """How to find the tokens of an auth method by the name of a user or a role. New fields go last, with defaults."""
 
     prefix: str  # "auth/approle/"
-    key: str | None = None  # of the tokens' metadata that has the name; None: see `EVERYBODY`
+    key: str | None = None  # the key of the name in a token's metadata; None: see `EVERYBODY`
     is_case_sensitive: bool = False
 
     def names_of(self, origin: Origin) -> list[str]:
@@ -80,7 +85,8 @@ def _has_ended(storage: Storage, origin: Origin, arrived_ns: int) -> bool:
 
 
 def _ended_selectors(storage: Storage, path: str) -> Iterator[Selector]:
-    """A token's path does not tell where the path of its auth method ends, and that method may be disabled."""
+    # A token's path does not tell where the path of its auth method ends. Neither do the mounts, because the method may be
+    # disabled. So each prefix is tried: for "auth/corp/login/ada", these are "auth/corp/" and "auth/corp/login/".
     prefix = AUTH_PREFIX
     for segment in path.removeprefix(AUTH_PREFIX).split("/")[:-1]:
         prefix += segment + "/"

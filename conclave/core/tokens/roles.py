@@ -3,6 +3,9 @@
 A role limits the policies, lifetime, uses and networks of its tokens. It may allow policies that the client's own token
 lacks, so the permission to write roles includes giving away any policy.
 
+The *allowed lists* are `allowed_policies` and `allowed_policies_glob`, and the *disallowed lists* are their opposites. A
+token's policies depend on which lists the role has:
+
     allowed lists      a policy must be in one of them; by default, the token gets all of `allowed_policies`
     disallowed lists   a policy in one of them is rejected, except `default`, which is omitted
     neither            as without a role: the client's policies, or a subset
@@ -29,7 +32,7 @@ NAMES_MAX: Final = 1024
 """Limit of entries in each list of a role."""
 TYPES: Final = ("service", "batch", "default-service", "default-batch")
 _OLDER_NAMES: Final = ("bound_cidrs", "explicit_max_ttl", "period")
-"""Fields that have the same name with the prefix `token_`."""
+"""Deprecated names of the fields that now have the prefix `token_`. If a write has both names, the newer one counts."""
 _PATH_SUFFIX: Final = re.compile(r"\w[\w.-]+\w", re.ASCII)
 
 
@@ -129,6 +132,7 @@ class TokenRole(Struct, array_like=True, frozen=True):
             InvalidRequest: the role does not allow one of them.
         """
         no_default = no_default or self.no_default_policy or self._disallows(DEFAULT)
+        # A request without policies gets the role's `allowed_policies`, or the client's if the role has no allowed list.
         found = with_default(
             wanted or (self.allowed_policies if self.allows_by_list else callers), no_default=no_default
         )
@@ -264,6 +268,7 @@ def _check(role: TokenRole) -> None:
 
 
 def _older_names(before: TokenRole, sent: RoleFields) -> list[str]:
+    # This is `TokenRole.older_names` after a write. A field that the write omits keeps the name by which it was last set.
     names = set(before.older_names)
     for older in _OLDER_NAMES:
         if getattr(sent, f"token_{older}") is not None:
@@ -281,6 +286,8 @@ def _names(sent: list[str] | None, before: list[str]) -> list[str]:
     return sorted({name.strip().lower() for name in sent} - {""})
 
 
+# `_either` and `_first` both return their first argument unless it is None. Only their types differ: `_either` chooses
+# between the two names of a field, which may both be omitted, and `_first` falls back on a stored value.
 def _either[T](one: T | None, other: T | None) -> T | None:
     return other if one is None else one
 
@@ -295,6 +302,8 @@ def _fits(name: str, globs: Sequence[str]) -> bool:
 
 
 def _fits_one(name: str, first: str, middle: tuple[str, ...], last: str | None) -> bool:
+    # The parts come from `_parts`: the glob "a*b*c" has first="a", middle=("b",) and last="c". The middle parts must occur in
+    # their order between the other two, without any overlap.
     if last is None:
         return name == first
     end = len(name) - len(last)

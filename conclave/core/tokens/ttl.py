@@ -24,7 +24,7 @@ class Lifetime(Struct, frozen=True):
     ttl_seconds: int
     expires_ns: int
     warnings: tuple[str, ...] = ()
-    is_at_maximum: bool = False  # its maximum age has shortened it
+    is_at_maximum: bool = False  # whether the token gets less than the wanted lifetime because of its maximum age
 
 
 def lifetime(
@@ -41,6 +41,8 @@ def lifetime(
     Raises:
         InvalidRequest: it has reached its maximum age.
     """
+    # All are seconds: `longest` is the maximum TTL, and `wanted` is the lifetime from now on if the token's age allows it.
+    # `oldest` is the maximum age, which counts from the creation; 0 means that there is none.
     explicit_max = parameters.explicit_max_ttl_seconds
     longest = least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, explicit_max)
     warnings: list[str] = []
@@ -60,6 +62,8 @@ def lifetime(
     if wanted > left:
         warnings.append(_capped("TTL", wanted, left))
     ttl = min(wanted, left)
+    # `left` is rounded up to whole seconds, so the expiry is also capped at the exact end of the maximum age. The last
+    # argument is `is_at_maximum`.
     return Lifetime(
         ttl, min(now_ns + ttl * NANOSECONDS, created_ns + oldest * NANOSECONDS), tuple(warnings), wanted > left
     )

@@ -1,7 +1,8 @@
 """Consul: ACL tokens that are deleted with their lease.
 
-The engine chooses a token's accessor, and stores it in the lease before it asks Consul. So it can delete a token whose
-response was lost. A legacy token has no accessor; its secret is chosen instead. `roles.py` has what a token gets.
+A token in Consul has a secret, and an *accessor*: an id by which it is deleted. The engine chooses the accessor, and stores
+it in the lease before it asks Consul. So it can delete a token whose response was lost. A *legacy* token comes from the API
+that Consul 1.11 has removed. It has no accessor, so the engine chooses its secret instead. `roles.py` has a token's rights.
 
 Source: Vault's page "Consul secrets engine (API)"; Consul's "ACL Token HTTP API".
 """
@@ -58,8 +59,9 @@ HEADER: Final = "X-Consul-Token"
 DEFAULT_ADDRESS: Final = "127.0.0.1:8500"
 TARGET: Final = "consul"
 _NO_SUCH_TOKEN: Final = (b"Cannot find token", b"Consul Enterprise feature")
-"""In responses to a deletion. Consul also responds so if it does not know the engine's own token."""
+"""Texts in the response to a deletion whose token does not exist. They also appear if the engine's own token is unknown."""
 _REMOVED_API: Final = frozenset({404, 405, 410})
+"""The statuses by which a server shows that it lacks the legacy API."""
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
 
@@ -128,6 +130,8 @@ class WriteAccess(Struct):
 
 
 def _risks_of_access(ctx: Context, path: str) -> Iterator[Risk]:
+    # For `conclave report`: plain HTTP to another host, with the fields of the write that switches to HTTPS. The stored token
+    # is not kept for a new address, so the operator has to fill in TOKEN.
     config = ctx.storage.get(path, Config)
     if config and is_exposed_http(config.access.url):
         secured = {"address": https_address(config.access.url), "scheme": "https", "token": "TOKEN"}
@@ -155,7 +159,7 @@ class Consul(Engine):
         body = _with_scheme(ctx, body, stored)
         config = new_config(with_stored(body, body.keep_stored, _keepable(ctx, body)))
         access = storable_access(ctx, config.access, stored.access if stored else None)
-        if not access.token:
+        if not access.token:  # `bootstrap` keeps the new token at `BOOTSTRAP_PATH` until `keep` stores it.
             access = structs.replace(access, token=await bootstrap(ctx, HEADER, access))
 
         def keep(step: MountContext) -> Response:
@@ -192,8 +196,14 @@ class Consul(Engine):
         if role is None:
             raise InvalidRequest(f'role "{name}" not found')
         ctx.note_use(REPORTED_ROLES, name)
-        _config(ctx)
-        token = Token(name, new_uuid(ctx.random), role.is_legacy, role.namespace, role.partition)
+        _config(ctx)  # Without a connection, this raises before a lease begins.
+        token = Token(
+            role=name,
+            id=new_uuid(ctx.random),
+            is_legacy=role.is_legacy,
+            namespace=role.namespace,
+            partition=role.partition,
+        )
         description = f"Vault {name} {ctx.token.display_name if ctx.token else ''} {ctx.wall_ns}"
         lease = await ctx.begin_lease(
             token, ttl_seconds=role.ttl_seconds, max_ttl_seconds=role.max_ttl_seconds, target=TARGET
@@ -203,12 +213,14 @@ class Consul(Engine):
 
     @override
     def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        # In the write of a role, `ttl` overrides its older name `lease`. Other writes have neither field.
         return () if getattr(body, "ttl", None) is None else ("lease",)
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         token = lease.read(Token)
-        await (_delete_legacy if token.is_legacy else _delete)(_client(ctx), token)
+        delete = _delete_legacy if token.is_legacy else _delete
+        await delete(_client(ctx), token)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -225,17 +237,20 @@ def new_config(sent: WriteAccess) -> Config:
     address = clean_value(sent.address)
     if sent.scheme not in {None, "", "http", "https"}:
         raise InvalidRequest('scheme must be "http" or "https"')
-    own_scheme, separator, place = (address or DEFAULT_ADDRESS).partition("://")
-    if not separator:
-        place = own_scheme
-        own_scheme = "http"
-    scheme = "https" if (own_scheme.lower(), sent.scheme) == ("http", "https") else own_scheme
+    url = address or DEFAULT_ADDRESS
+    if "://" not in url:
+        url = f"http://{url}"
+    scheme, _, place = url.partition("://")
+    if scheme.lower() == "http" and sent.scheme == "https":
+        scheme = "https"
     access = Access(f"{scheme}://{place}", sent.token, sent.ca_cert, sent.client_cert, sent.client_key)
     return Config(address, "http" if sent.scheme is None else sent.scheme, access)
 
 
 def _with_scheme(ctx: Context, sent: WriteAccess, stored: Config | None) -> WriteAccess:
     """Return the fields with the scheme that applies."""
+    # If neither `scheme` nor the address names one, a local agent gets HTTP, and another host gets HTTPS. The exception is a
+    # stored connection that already uses HTTP with that host (`sdk/connectors/default_tls.py`).
     if sent.scheme:
         return sent
     config = new_config(sent)
@@ -246,22 +261,27 @@ def _with_scheme(ctx: Context, sent: WriteAccess, stored: Config | None) -> Writ
 
 
 def _keeps_http(stored: Config | None, config: Config) -> bool:
-    """Tell whether a connection without TLS keeps its host, and has not lost the `http://` of its address."""
+    """Tell whether a write without any scheme leaves a stored connection on plain HTTP: only if the host stays the same."""
+    # If the stored address has a scheme, the write removes it. An operator who removes `http://` no longer opts out of TLS.
     if stored is None or "://" in stored.address:
         return False
     return is_exposed_http(stored.access.url) and host_in(stored.access.url) == host_in(config.access.url)
 
 
 def _keepable(ctx: Context, sent: WriteAccess) -> dict[str, str]:
-    """Return the stored values for `keep_stored`. Unlike the token, the key is never sent to the address."""
+    """Return the stored values that a write may name in `keep_stored` instead of sending them again."""
+    # The token is sent to the server, so it is kept only if address, scheme and CA stay the same. Otherwise a client could
+    # have it sent to a server of its own. The client key is never sent, so the fields of TLS can always be kept.
     before = ctx.storage.get("config/access", Config)
     if before is None:
         return {}
     access = before.access
     tls = {"ca_cert": access.ca_cert, "client_cert": access.client_cert, "client_key": access.client_key}
     has_same_ca = "ca_cert" in sent.keep_stored or sent.ca_cert == access.ca_cert
-    is_same = has_same_ca and (clean_value(sent.address), sent.scheme) == (before.address, before.scheme)
-    return tls | ({"token": access.token} if is_same else {})
+    has_same_address = (clean_value(sent.address), sent.scheme) == (before.address, before.scheme)
+    if has_same_ca and has_same_address:
+        return tls | {"token": access.token}
+    return tls
 
 
 def _config(ctx: Context) -> Config:
@@ -318,11 +338,13 @@ async def _delete(client: AclClient, token: Token) -> None:
 
 
 async def _delete_legacy(client: AclClient, token: Token) -> None:
-    """Delete a token by its secret. A server without the legacy API may still have it, and then tells its accessor."""
+    """Delete a legacy token by its secret."""
     reply = await client.call("PUT", f"destroy/{quote(token.id, safe='')}")
     if reply.status not in _REMOVED_API:
         client.check_revocation(reply, token.id)
         return
+    # The server lacks the legacy API, but may still have the token. If so, a lookup with the token's own secret returns an
+    # accessor, by which the current API deletes it.
     reply = await client.call("GET", "token/self", token=token.id)
     if b"ACL not found" not in reply.body:
         client.check_revocation(reply, token.id)

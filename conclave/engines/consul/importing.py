@@ -1,4 +1,8 @@
-"""The connection, roles and leases of a consul mount of Vault or OpenBao."""
+"""Imports the connection, roles and leases of a consul mount of Vault or OpenBao.
+
+`ctx.source` has that server's records, with the roles below `policy/`. Each `ctx.item` block imports one object. If the block
+fails, its writes are undone, the import's report names the object, and the import continues (`sdk/importing/importer.py`).
+"""
 
 from typing import override
 
@@ -16,10 +20,11 @@ class ConsulImporter(Importer):
     @override
     def import_records(self, ctx: ImportContext) -> None:
         if record := ctx.source.record("config/access"):
-            with ctx.item("config/access", "", record):
+            with ctx.item("config/access", "", record):  # Without a kind, the report does not count the object.
+                # The source stores the connection with the field names of a write.
                 config = new_config(convert_fields(WriteAccess, record.take(*WriteAccess.__struct_fields__)))
                 ctx.storage.put("config/access", config)
-                with noting_rejection(ctx, "config/access"):
+                with noting_rejection(ctx, "config/access"):  # Unusable settings are reported, but stay imported.
                     checked_access(config.access)
         for name, record in ctx.source.records("policy/"):
             with ctx.item(f"roles/{name}", "consul_roles", record):
@@ -27,12 +32,18 @@ class ConsulImporter(Importer):
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
-        held = Record(lease.internal_data)
+        internal = Record(lease.internal_data)
         response = Record(lease.data)
-        if not held.text("token"):
+        if not internal.text("token"):
             raise Unsupported("it does not say which token it has", "delete the token in Consul yourself")
-        place = response.text("consul_namespace"), response.text("partition")
-        return ImportedLease(Token(held.text("role"), held.text("token"), not held.text("version"), *place), TARGET)
+        token = Token(
+            namespace=response.text("consul_namespace"),
+            partition=response.text("partition"),
+            role=internal.text("role"),
+            id=internal.text("token"),
+            is_legacy=not internal.text("version"),
+        )
+        return ImportedLease(token, TARGET)
 
 
 def _role(record: Record) -> Role:

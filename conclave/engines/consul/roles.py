@@ -1,4 +1,8 @@
-"""The roles of the consul engine: their fields, and the tokens that they describe. Pure."""
+"""The roles of the consul engine: their fields, and the tokens that they describe. Pure.
+
+A current token gets its rights from *links*: the names of Consul's own policies and roles, and service and node identities.
+A *legacy* token, from Consul before 1.11, has a policy document instead, or all rights if its type is `management`.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -34,7 +38,10 @@ class Role(Struct, frozen=True, array_like=True):
 
     @property
     def is_legacy(self) -> bool:
-        """Whether its tokens come from the API that Consul 1.11 has removed; the rule is Vault's."""
+        """Whether its tokens come from the API that Consul 1.11 has removed.
+
+        As in Vault, that holds for a `client` role with a policy document, and for a `management` role without one.
+        """
         if self.token_type == CLIENT:
             return bool(self.rules)
         return not self.rules
@@ -115,8 +122,13 @@ def new_role(sent: WriteRole) -> Role:
 
 
 def restrictions_of(stored: Role, sent: WriteRole) -> dict[str, Any]:
-    """Return the stored values of the fields whose defaults can allow more. The default namespace can reach all others."""
+    """Return the stored values that a write keeps if it omits them, because their defaults can allow more.
+
+    The namespace is among them, because a token of Consul's default namespace can reach all others.
+    `sdk/fields/restrictions.py` has the rule.
+    """
     return {
+        # A write with the older name `lease` omits `ttl`, but sets the lifetime. 0 keeps the stored one from overriding that.
         "ttl": 0 if sent.lease else stored.ttl_seconds,
         "max_ttl": stored.max_ttl_seconds,
         "local": stored.is_local,
@@ -127,7 +139,8 @@ def restrictions_of(stored: Role, sent: WriteRole) -> dict[str, Any]:
 
 def _identities(sent: list[str] | str) -> list[str]:
     """Return a field as a list. A string is one identity, because its commas separate datacenters."""
-    return list(filter(None, map(clean_value, [sent] if isinstance(sent, str) else sent)))
+    entries = [sent] if isinstance(sent, str) else sent
+    return [entry for entry in map(clean_value, entries) if entry]
 
 
 def described_role(role: Role) -> dict[str, Any]:
@@ -152,7 +165,7 @@ def described_role(role: Role) -> dict[str, Any]:
 
 
 def token_fields(role: Role) -> dict[str, Any]:
-    """Return a role as fields of Consul's tokens. Empty ones are left out, because a server rejects those it lacks."""
+    """Return a role as fields of Consul's tokens. Empty ones are left out, because a server rejects unknown fields."""
     return _without_empty(
         {
             "Policies": [{"Name": name} for name in role.policies],

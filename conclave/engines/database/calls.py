@@ -1,4 +1,12 @@
-"""Calls to the database of a connection, for all plugins: their deadline, and when they are repeated."""
+"""Calls to the database of a connection, for all plugins: their deadline, and when they are repeated.
+
+A *connection* is the stored configuration of one database, and a *plugin* is the driver for one type of database. The error
+of a call decides what happens next (`sdk/databases/__init__.py` defines the errors):
+
+    NotReady         The call had no effect, so it is repeated. When no time or attempt is left, it becomes `NotAdmitted`.
+    ConnectionLost   The call may have had an effect, so only an idempotent one is repeated. It then becomes `Unavailable`.
+    any other        The call is not repeated.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -17,14 +25,17 @@ from conclave.sdk.databases import NotAdmitted, NotReached, NotReady, Plugin, Se
 from conclave.sdk.errors import InvalidReference
 
 GRACE_SECONDS: Final = 0.05
-"""A plugin's own timeout comes first, because it knows whether anything was sent."""
+"""Added to the timeout here, so that a plugin's own timeout comes first: only the plugin knows if it has sent anything."""
 RETRY_SECONDS_MAX: Final = 15
-"""Long enough for a database's restart or election."""
+"""How long `call` repeats a call: long enough for a database's restart or election."""
 _IDEMPOTENT: Final = frozenset({"verify", "exists", "renew", "delete"})
 
 
 async def call[T](ctx: MountContext, name: str, operation: str, work: Callable[[Plugin], Awaitable[T]]) -> T:
-    """Call a method of a connection's plugin; `operation` is its name. Each attempt has the latest settings."""
+    """Run `work` on the plugin of the connection `name`. Each attempt has the connection's latest settings.
+
+    `operation` is the name of the plugin's method that `work` calls. It decides whether the call is idempotent.
+    """
 
     async def attempt() -> T:
         await load_plugin(stored_connection(ctx, name).plugin)
@@ -32,12 +43,14 @@ async def call[T](ctx: MountContext, name: str, operation: str, work: Callable[[
         try:
             return await work(ctx.resource(CONNECTIONS.path(name), settings, open_plugin))
         except NotReached as error:
-            if settings != settings_of(ctx, stored_connection(ctx, name)):  # A rotation has overtaken the login.
+            # The settings may have changed during the login, as when a rotation replaces the password. Then the new ones get
+            # another attempt.
+            if settings != settings_of(ctx, stored_connection(ctx, name)):
                 raise NotReady(*error.messages) from None
             raise
 
     try:
-        return await _repeated(operation, attempt, Backoff(UNTIL_DEADLINE, RETRY_SECONDS_MAX))
+        return await _repeated(operation, attempt, Backoff(attempts_max=UNTIL_DEADLINE, seconds_max=RETRY_SECONDS_MAX))
     except NotAdmitted as error:
         if advice := advice_about_tls(ctx, stored_connection(ctx, name)):
             raise NotAdmitted(f"{error}{advice}") from None
@@ -57,6 +70,7 @@ async def try_out(ctx: Context, opened: Plugin) -> None:
 
 
 async def _repeated[T](operation: str, attempt: Callable[[], Awaitable[T]], backoff: Backoff) -> T:
+    # `backoff.pause` waits for the next attempt, or returns False if no time or attempt is left.
     while True:
         try:
             async with external_call("database", operation), asyncio.timeout(seconds_left() + GRACE_SECONDS):
@@ -94,6 +108,7 @@ def connection_of(ctx: Context, name: str, role: str) -> Connection:
 
 def settings_of(ctx: Context, connection: Connection) -> Settings:
     """Return what a connection is opened with."""
+    # During a rotation, either stored password may be the valid one. Logins try the current one, and then any other next one.
     passwords = tuple(dict.fromkeys((connection.password, connection.next_password or connection.password)))
     return Settings(
         connection.plugin,

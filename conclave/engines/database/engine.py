@@ -1,4 +1,15 @@
-"""The operations of the database engine."""
+"""The operations of the database engine.
+
+They manage three kinds of records (`records.py`):
+
+* A *connection* says how a database is reached, and has the login of the engine's *own account* there. Its password is also
+  called the root password.
+* A *role* has the statements that create a new account for each lease (`accounts.py`).
+* A *static role* names an existing account, whose password the engine rotates and shows (`rotation.py`). It is *complete*
+  once its first rotation has succeeded or was skipped. Until then, its `rotated_ns` is 0, and reads treat it as missing.
+
+A write or deletion of a connection or a static role holds the lock of its password, so that no rotation overlaps it.
+"""
 
 from contextlib import suppress
 from functools import partial
@@ -91,13 +102,15 @@ REPORTED_STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
 
 
 def _state_of(ctx: Context, name: str) -> object:
-    """Return a connection for an approval. A password that a schedule rotates counts only if the request may replace it."""
+    """Return the state of a connection that must not change while a write to it waits for approval."""
     connection = CONNECTIONS.get(ctx, name)
     schedule = ctx.storage.get(f"{ROOT_SCHEDULES}config/{name}", RootSchedule) or RootSchedule()
-    if connection and schedule.is_active and {"password", "connection_url"}.isdisjoint(ctx.request.parameters()):
-        connection = structs.replace(connection, password="", next_password="")
     if connection is None:
         return None
+    # A scheduled rotation in the meantime is no change, unless the waiting write may replace the password. Nor is a reset,
+    # which raises `opened`.
+    if schedule.is_active and {"password", "connection_url"}.isdisjoint(ctx.request.parameters()):
+        connection = structs.replace(connection, password="", next_password="")
     return structs.replace(connection, opened=0), schedule.timing
 
 
@@ -128,7 +141,7 @@ class Database(Engine):
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     compared = COMPARED
-    swept = "spared/"
+    swept = "spared/"  # the `PreexistingAccount` markers of `accounts.py`
     plugins = DATABASES
 
     @override
@@ -152,10 +165,12 @@ class Database(Engine):
         plugin = body.plugin_name or stored_plugin
         if plugin in DATABASES:
             await load_plugin(plugin)
+        # A tool such as Terraform sends the original password with each write, even after a rotation has replaced it.
+        # *Screening* drops such a password from the fields (`sdk/root_credentials/credential.py`).
         root = RootPassword(name)
         body = await root.screened_address(ctx, body)
         body = await root.screened(ctx, body)
-        before = CONNECTIONS.get(ctx, name)  # Screening may have dropped a password.
+        before = CONNECTIONS.get(ctx, name)  # Screening may also have dropped one of two stored passwords.
         connection = with_safe_defaults(ctx, before, changed_connection(before, body))
         await root.check_unmanaged(ctx, connection)
         await check_switch_to_scram(ctx, name, before, connection)
@@ -186,9 +201,9 @@ class Database(Engine):
             )
 
         def keep(step: MountContext) -> None:
-            with root.storing(step, body):
+            with root.storing(step, body):  # Afterwards, this keeps or drops a second password for logins to try.
                 step.storage.put(CONNECTIONS.path(name), connection)
-            root.save(step, body, is_disabled=connection.is_rotation_disabled)
+            root.save(step, body, is_disabled=connection.is_rotation_disabled)  # the schedule of its rotations
             step.emit("database/config-write", f"config/{name}", name=name)
 
         await ctx.atomically(keep)
@@ -225,6 +240,7 @@ class Database(Engine):
         """Close a connection and open it again."""
         check_path(ctx, CONNECTIONS, name)
         connection = stored_connection(ctx, name)
+        # `opened` is part of the plugin's settings, and the next call opens a new plugin if those have changed.
         ctx.storage.put(CONNECTIONS.path(name), structs.replace(connection, opened=connection.opened + 1))
         ctx.emit("database/reset", f"config/{name}", name=name)
         return Response()
@@ -236,22 +252,22 @@ class Database(Engine):
         names: list[str] = []
         page = Page(limit=VISITED_AT_ONCE)
         while piece := list(await read_page(ctx.storage, "config", page, str)):
-            names += await ctx.atomically(partial(self._reset_users, plugin, piece))
+            names += await ctx.atomically(partial(self._reset_with_plugin, plugin, piece))
             page.after = piece[-1]
         if names:
             await ctx.atomically(lambda step: step.emit("database/reload", f"reload/{plugin}", plugin_name=plugin))
         return Response({"connections": names, "count": len(names)})
 
-    def _reset_users(self, plugin: str, names: list[str], step: Context) -> list[str]:
+    def _reset_with_plugin(self, plugin: str, names: list[str], step: Context) -> list[str]:
         """Reset those of the named connections that use a plugin, and return their names."""
-        users = []
+        matching = []
         for name in names:
             connection = CONNECTIONS.get(step, name)
             if connection and connection.plugin == plugin:
-                users.append(name)
-        for name in users:
+                matching.append(name)
+        for name in matching:
             self.reset(step, name)
-        return users
+        return matching
 
     @override
     async def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
@@ -331,6 +347,7 @@ class Database(Engine):
         if role is None:
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
+        # If the role has moved to another connection since, its statements are not meant for this account's database.
         written = role.renew_statements if role.db_name == account.db_name else []
         statements = await renewal_statements(ctx, await plugin_of(ctx, account.db_name), written)
         expires_ns = ctx.to_wall(renewed.expires_ns)
@@ -433,7 +450,7 @@ class Database(Engine):
                 raise InvalidRequest("no static role found for role name")
             try:
                 await password.rotate_locked(ctx)
-            except NotReached:
+            except NotReached:  # The client gets the error, and the role's task makes up for the rotation.
                 await ctx.atomically(password.retry_later)
                 raise
             return Response()
@@ -444,8 +461,9 @@ class Database(Engine):
         if task.startswith(ROOT_SCHEDULES):
             await RootPassword(task.removeprefix(f"{ROOT_SCHEDULES}config/")).run_schedule(ctx)
             return
-        kind = RootPassword if task.startswith(ROOT_TASK) else StaticPassword
-        await kind(task.partition("/")[2]).run_task(ctx)
+        _, _, name = task.partition("/")
+        password = RootPassword(name) if task.startswith(ROOT_TASK) else StaticPassword(name)
+        await password.run_task(ctx)
 
 
 async def _check_not_own_account(ctx: Context, before: StaticRole | None, role: StaticRole) -> None:
@@ -472,14 +490,17 @@ async def _check_placeholders(ctx: Context, role: Role, sent: WriteRole) -> None
 
 
 def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
-    """Reject statements that were sent but are empty, as an empty file gives them, and missing ones that Vault supplies."""
+    """Check a role that has no creation statements, neither its own nor defaults of its plugin."""
     connection = CONNECTIONS.get(ctx, role.db_name)
     plugin = plugin_or_base(connection)
     if accounts.creation_of(role, plugin):
         return
-    if plugin.unsafe_creation:
+    if plugin.unsafe_creation:  # Vault would supply statements, but they give too many rights.
         raise InvalidRequest(accounts.NO_STATEMENTS)
-    if sent.creation_statements is not None and (connection is not None or sent.creation_statements != []):
+    # The field may be omitted, but not sent without a statement, as happens with an empty file. The exception is an empty
+    # list for a connection that does not exist yet, so that the defaults of its plugin are unknown.
+    may_mean_defaults = connection is None and sent.creation_statements == []
+    if sent.creation_statements is not None and not may_mean_defaults:
         raise InvalidRequest("empty creation statements: creation_statements contains no statement")
 
 

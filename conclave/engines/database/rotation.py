@@ -1,5 +1,9 @@
 """The passwords of static roles and of the engine's own accounts. `sdk/rotation.py` has the order of the steps.
 
+`RootPassword` rotates the password with which a connection logs in: that of its *own account*. `StaticPassword` rotates that
+of a static role, which names an existing account. Both mostly implement the hooks of their base classes in the SDK. A static
+role shows its password to clients, so it must not name an own account (`check_not_own`).
+
 Several connections may log in with one account, so a rotation through one of them would lock the others out. Before a new
 password is committed, each other connection with the same user and password therefore *follows* (`RootPassword.follow`).
 
@@ -62,7 +66,11 @@ class LoginAccount(NamedTuple):
 
 
 class _SharedPassword(PasswordRotation):
-    """A password that other connections may hold, too. Only those get the next one: a user name proves nothing."""
+    """A password that other connections may have, too.
+
+    Only a connection that has the current password gets the next one. The same user name is not enough, because anybody who
+    may write a connection can choose that.
+    """
 
     @abstractmethod
     def username(self, ctx: Context) -> str:
@@ -72,11 +80,15 @@ class _SharedPassword(PasswordRotation):
     @asynccontextmanager
     async def lock(self, ctx: MountContext) -> AsyncIterator[None]:
         async with super().lock(ctx):
-            while True:  # The holders of one password take turns, and each turn may change that password.
+            # A rotation also changes the connections that follow it. So all records with the same user and password share a
+            # second lock. While this request waits for that lock, another rotation may change the password, and with it the
+            # lock's name. The request then starts again with the new password.
+            while True:
                 username = self.username(ctx)
                 password = self.load(ctx).current
                 login = (username, password)
-                async with locked(ctx, [f"login/{hash(login)}"] if all(login) else []):
+                shared_locks = [f"login/{hash(login)}"] if username and password else []
+                async with locked(ctx, shared_locks):
                     if self.load(ctx).current == password:
                         yield
                         return
@@ -87,7 +99,9 @@ class _SharedPassword(PasswordRotation):
         change = self.load(ctx)
         async for name in names_in(ctx.storage, "config"):
             other = RootPassword(name)
-            if change.current and other.task != self.task and other.username(ctx) == username:
+            is_this_record = other.task == self.task
+            if change.current and not is_this_record and other.username(ctx) == username:
+                # `target` is the name of the connection through which this rotation has set the password.
                 await other.follow(ctx, change, CONNECTIONS.get(ctx, self.target))
 
 
@@ -103,7 +117,11 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
         self._name = name
 
     async def screened_address(self, ctx: MountContext, sent: WriteConnection) -> WriteConnection:
-        """Do for a password in `connection_url` what `screened` does for the field: the template takes its place."""
+        """Return the fields of a write without an outdated password in `connection_url`.
+
+        A client may send the same address again after a rotation has replaced the password in it. `screened` drops such a
+        password from the field `password`. In an address, `{{password}}` takes its place, so that the stored one applies.
+        """
         address = sent.connection_url or ""
         stored = self.load(ctx)
         written = _first_password(address)
@@ -117,12 +135,14 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
             if is_only_stored_password:
                 continue
             screened = await self.without_known_secret(ctx, structs.replace(templated, password=password))
-            if screened.password is None:
+            if screened.password is None:  # It was dropped, because it is stored already or a rotation has replaced it.
                 return templated
+        # The address stays as it is. But some plugins, such as Redis, take no password from it. If the write names another
+        # server, they would send the stored password there instead of the written one.
         has_other_password = bool(written and stored.current) and written != stored.current
         if has_other_password and sent.password is None and self.moves(ctx, sent):
             fields = plugin_class(sent.plugin_name or stored_connection(ctx, self._name).plugin).connection_fields
-            if fields and "connection_url" not in fields:  # The new address would get the stored password.
+            if fields and "connection_url" not in fields:
                 raise InvalidRequest("this plugin ignores a password in connection_url; write it in the field password")
         return sent
 
@@ -134,7 +154,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
                 role = STATIC_ROLES.get(ctx, name)
                 if role is None:
                     continue
-                if role.db_name == self._name:
+                if role.db_name == self._name:  # The role will use the written connection, not the stored one.
                     await check_not_own(ctx, role, connection, connection)
                     continue
                 used = CONNECTIONS.get(ctx, role.db_name)
@@ -150,19 +170,24 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
         held = stored_connection(ctx, self._name)
         if change.current not in {held.password, held.next_password}:
             return
-        if not _has_servers_of(used, held):  # Whoever knew the old password could collect the new one there.
+        # Otherwise, a client that knows the old password could write a connection to its own server, and get the new one.
+        if not _has_servers_of(used, held):
             ctx.advise(ELSEWHERE)
             return
         settings = settings_of(ctx, held)
         is_proven = False
         is_displaced = self._state(ctx) is State.DISPLACED
         pending = "" if is_displaced else held.next_password
+        # An error or a timeout of these logins only leaves the new password unproven.
         with suppress(RequestError, OSError), within(min(PROBE_SECONDS_MAX, seconds_left() / 4)):
-            if await _connects(settings):  # A pooler can lead to another server.
+            # The connection may still work, because a pooler can lead from the same address to another server.
+            if await _connects(settings):
                 return
             is_proven = await _logs_in(ctx, settings, change.next)
+        # The hash of the old password lets later writes recognize it as outdated. But while that hash is stored, `_state`
+        # takes a second password for a pending one. So a connection with a displaced password gets no hash.
         has_displaced_password = is_displaced and held.next_password != ""
-        if is_proven and not has_displaced_password:  # A hash would make a displaced password a pending one.
+        if is_proven and not has_displaced_password:
             await self._hash_outgoing(ctx)
 
         def store(step: MountContext) -> None:
@@ -172,7 +197,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
             if is_proven:
                 self._store(step, password=change.next, next_password=pending)
                 self.emit(step)
-            elif held.next_password in {"", change.current}:
+            elif held.next_password in {"", change.current}:  # Any other second password is not overwritten.
                 self._displace(step, change.next)
             step.advise(FOLLOWS if is_proven else UNREACHED)
 
@@ -180,7 +205,8 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
 
     @override
     def username(self, ctx: Context) -> str:
-        return self.login(ctx)[0]
+        username, _ = self.login(ctx)
+        return username
 
     @override
     def load(self, ctx: Context) -> Passwords:
@@ -214,7 +240,8 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
             return False
         if await _connects(structs.replace(settings_of(ctx, written), is_new=True)):
             return False
-        await _reach(ctx, self._name)  # Its failure proves nothing: the database may be down.
+        # The written settings do not log in, but the database may just be down. Then the stored ones fail, and this raises.
+        await _reach(ctx, self._name)
         return True
 
     @override
@@ -257,7 +284,9 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
         own = settings_of(ctx, stored_connection(ctx, self._name))
         if await _connects(structs.replace(own, passwords=(password,))):
             return True
-        with suppress(NotReached):  # The pool may hold all the connections that the account can have.
+        # The new login may have failed only because the mount's pool holds all the connections that the account can have.
+        # So the pool is asked which password is valid.
+        with suppress(NotReached):
             return await call(ctx, self._name, "verify", lambda db: db.verify()) == password
         return False
 
@@ -271,12 +300,17 @@ class StaticPassword(_SharedPassword):
     def __init__(self, name: str) -> None:
         super().__init__(STATIC_TASK + name, "database/rotate", f"static-creds/{name}", metadata={"name": name})
         self._name = name
-        self._new_role: StaticRole | None = None
+        self._new_role: StaticRole | None = None  # the role of `create`, which is stored only with its next password
 
     async def create(self, ctx: MountContext, role: StaticRole) -> None:
-        """Store a new role with its first password; the caller holds the lock. If the account is unchanged, no role stays."""
+        """Store a new role, and set its first password; the caller holds the lock.
+
+        If the database certainly has not changed the password, the role is not kept.
+        """
         self._new_role = role
-        if earlier := STATIC_ROLES.get(ctx, self._name):  # Its first rotation is unconfirmed.
+        # An earlier write has left a role whose first rotation has an unknown outcome. For the same account, that rotation
+        # continues with the new settings. For another account, `store_next` deletes the earlier role.
+        if earlier := STATIC_ROLES.get(ctx, self._name):
             if (earlier.db_name, earlier.username) == (role.db_name, role.username):
                 await ctx.atomically(lambda step: self.save(step, role))
             else:
@@ -288,12 +322,13 @@ class StaticPassword(_SharedPassword):
 
     def save(self, step: MountContext, role: StaticRole) -> None:
         """Store the role, and schedule its task."""
+        # The write may have corrected the cause of a denied login. So `Doubt.DENIED` becomes `UNTRIED`; `NONE` stays.
         step.storage.put(STATIC_ROLES.path(self._name), structs.replace(role, doubt=min(role.doubt, Doubt.UNTRIED)))
         self.schedule(step)
 
     def retry_later(self, step: MountContext) -> None:
         """Leave a requested rotation to the task."""
-        self._store(step, attempts=1)
+        self._store(step, attempts=1)  # This makes the rotation due, whatever the schedule says.
         self.resume_later(step, RETRY_SECONDS)
 
     @override
@@ -301,7 +336,8 @@ class StaticPassword(_SharedPassword):
         role = STATIC_ROLES.get(ctx, self._name)
         if role is None:
             return Passwords()
-        self.target = role.db_name  # A write can change it until the lock is held.
+        # Each load updates the target, because a write can give the role another connection until the lock is held.
+        self.target = role.db_name
         # If the connection has moved to another server since the last rotation, the old password must not be tried there.
         has_moved = role.next_password and RootPassword(role.db_name).has_moved(ctx, role.rotated_ns)
         return Passwords("" if has_moved else role.password, role.next_password, role.doubt)
@@ -337,7 +373,7 @@ class StaticPassword(_SharedPassword):
     def store_next(self, step: MountContext, password: str) -> None:
         if password or self._role(step).rotated_ns:
             self._store(step, next_password=password)
-        else:
+        else:  # The first rotation is given up, so the role is never completed.
             step.storage.delete(STATIC_ROLES.path(self._name))
 
     @override
@@ -362,7 +398,8 @@ class StaticPassword(_SharedPassword):
         own = settings_of(ctx, stored_connection(ctx, role.db_name))
         if await _logs_in(ctx, structs.replace(own, username=role.username, is_static=True), password):
             return True
-        await _reach(ctx, role.db_name)  # Plugins have one error for a denied login and an outage.
+        # Plugins have one error for a denied login and an outage. In an outage, the engine's own login raises here.
+        await _reach(ctx, role.db_name)
         return False
 
     @override
@@ -371,10 +408,11 @@ class StaticPassword(_SharedPassword):
         own = settings_of(ctx, stored_connection(ctx, role.db_name))
         if await _connects(structs.replace(own, username=role.username, passwords=(password,), is_static=True)):
             return True
-        await _reach(ctx, role.db_name)
-        if await call(
+        await _reach(ctx, role.db_name)  # This raises in an outage, as in `logs_in`.
+        denial_means_wrong_password = await call(
             ctx, role.db_name, "verify", lambda db: db.checks_password(role.username, role.rotation_statements)
-        ):
+        )
+        if denial_means_wrong_password:
             return False
         raise NotAdmitted("the account does not admit this connection")
 
@@ -408,7 +446,8 @@ def _first_password(address: str) -> str:
 
 def account_of(connection: Connection) -> LoginAccount:
     """Return the user and the servers of a connection."""
-    settings = Settings(connection.plugin, connection.details, connection.username, ("password",))
+    # Nothing logs in with these settings, so any text serves as the password.
+    settings = Settings(connection.plugin, connection.details, connection.username, passwords=("password",))
     try:
         user, servers = plugin_class(connection.plugin).login_of(settings)
     except RequestError:
@@ -446,7 +485,7 @@ def has_same_user(role: StaticRole, used: Connection | None, connection: Connect
     names = plugin_or_base(used).changed_accounts(role.username, role.rotation_statements)
     url = unquote(str(connection.details.get("connection_url")))
     mentions_user = any(name == connection.username or name in url for name in names)
-    if not mentions_user:  # This spares most addresses their parsing.
+    if not mentions_user:  # This cheap check rules out most connections before `account_of` parses their address.
         return False
     account = account_of(connection)
     if account.user not in names:
@@ -467,14 +506,17 @@ async def _set_password(ctx: MountContext, name: str, username: str, password: s
 
 
 async def _reach(ctx: MountContext, name: str) -> None:
+    """Raise unless the stored connection with this name logs in."""
     await call(ctx, name, "verify", lambda db: db.verify())
 
 
 async def _connects(settings: Settings) -> bool:
+    """Tell whether a new login succeeds. Unlike `_logs_in`, this does not prove that the database checks the password."""
     async with aclosing((await load_plugin(settings.plugin))(settings)) as opened:
         try:
             await verify(opened)
         except NotReached as error:
+            # A static role's account may not be allowed to log in from this node. That says nothing about its password.
             if settings.is_static and isinstance(error, NotAdmitted):
                 raise
             return False
@@ -496,7 +538,7 @@ async def _logs_in(ctx: Context, settings: Settings, password: str) -> bool:
 
 
 def static_role(ctx: Context, name: str) -> StaticRole:
-    """Return a static role that is complete.
+    """Return a static role that is complete: its first rotation has succeeded, or was skipped.
 
     Raises:
         NotFound: there is none.

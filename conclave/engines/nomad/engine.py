@@ -1,6 +1,10 @@
 """Nomad: ACL tokens that are deleted with their lease.
 
-All leases of a mount have one lifetime, `config/lease`. `tokens.py` finds a token again whose response was lost.
+All leases of a mount have one lifetime, `config/lease`.
+
+Nomad deletes a token by its *accessor*, an id that is only known from the response to the creation. The lease is stored
+before that, so the accessor gets a record of its own below `accessor/`. If the response was lost, `tokens.py` finds the
+accessor by the token's name.
 
 Source: Vault's page "Nomad secrets engine (API)"; Nomad's "ACL Tokens HTTP API".
 """
@@ -53,7 +57,7 @@ DEFAULT_ADDRESS: Final = "http://127.0.0.1:4646"
 TARGET: Final = "nomad"
 POLICIES_MAX: Final = 1_000
 REPLICATION_SECONDS: Final = 30
-"""How long a region may not know a new global token, which another region has created."""
+"""How long a global token may take to get from the region that has created it to the other regions."""
 REPORTED_ROLES: Final = roles_in("role/")
 
 
@@ -62,7 +66,7 @@ class Config(Struct, frozen=True, array_like=True):
 
     address: str
     access: Access
-    name_bytes_max: int = 0
+    name_bytes_max: int = 0  # the field `max_token_name_length`; 0: Nomad's limit
 
 
 class LeaseTimes(Struct, frozen=True, array_like=True):
@@ -138,6 +142,8 @@ class WriteRole(Struct):
 
 
 def _risks_of_access(ctx: Context, path: str) -> Iterator[Risk]:
+    # For `conclave report`: plain HTTP to another host, with the fields of the write that switches to HTTPS. That write
+    # repeats `max_token_name_length`, because an omission would reset it.
     config = ctx.storage.get(path, Config)
     if config and is_exposed_http(config.access.url):
         address = https_address(config.access.url)
@@ -166,13 +172,12 @@ class Nomad(Engine):
         if 0 < body.max_token_name_length < UNIQUE_CHARACTERS:
             raise InvalidRequest(f"max_token_name_length must be 0, or at least {UNIQUE_CHARACTERS} for unique names")
         access = changed_config(ctx.storage.get("config/access", Config), body).access
-        sent = (
-            body
-            if clean_value(access.token)
-            else structs.replace(body, token=await bootstrap(ctx, HEADER, checked_access(access)))
-        )
+        sent = body
+        if not clean_value(access.token):  # `bootstrap` keeps the new token at `BOOTSTRAP_PATH` until `keep` stores it.
+            sent = structs.replace(body, token=await bootstrap(ctx, HEADER, checked_access(access)))
 
         def keep(step: MountContext) -> Response:
+            # The fields are applied again, because another write may have run during the bootstrap.
             stored = step.storage.get("config/access", Config)
             config = changed_config(stored, sent)
             storable = storable_access(step, config.access, stored.access if stored else None)
@@ -269,12 +274,17 @@ class Nomad(Engine):
         token = lease.read(Token)
         client = _client(ctx)
         path = _accessor_path(lease.id)
-        known = token.accessor or (ctx.storage.get(path) or b"").decode()
-        accessors = [known] if known else await tokens.accessors_named(client, token.name)
+        known_accessor = token.accessor or (ctx.storage.get(path) or b"").decode()
+        accessors = [known_accessor] if known_accessor else await tokens.accessors_named(client, token.name)
         deleted = [await tokens.delete(client, accessor) for accessor in accessors]
-        # The lease of a failed request dates from its start, and the token perhaps from its end.
-        seconds = REPLICATION_SECONDS + (0 if known else REQUEST_SECONDS_MAX)
-        if token.is_global and not any(deleted) and ctx.now_ns < lease.issued_ns + seconds * NANOSECONDS:
+        # A token that Nomad does not know usually counts as revoked. But a new global token may still be on its way to this
+        # region. The revocation then fails, so that it is retried.
+        wait_seconds = REPLICATION_SECONDS
+        if not known_accessor:
+            # The request has failed. Its lease dates from its start, but Nomad may have created the token only at its end.
+            wait_seconds += REQUEST_SECONDS_MAX
+        may_still_arrive = token.is_global and ctx.now_ns < lease.issued_ns + wait_seconds * NANOSECONDS
+        if may_still_arrive and not any(deleted):
             raise InvalidRequest("Nomad does not know this global token, which may not have reached its region yet")
 
         def forget(step: MountContext) -> Response:
@@ -292,7 +302,7 @@ class Nomad(Engine):
 
 def changed_config(before: Config | None, sent: WriteAccess) -> Config:
     """Return the settings with the sent fields."""
-    before = before or Config("", Access(""))
+    before = before or Config(address="", access=Access(url=""))
     address = before.address if sent.address is None else clean_value(sent.address)
     given = {
         "token": sent.token,
@@ -331,9 +341,11 @@ def _client(ctx: MountContext) -> AclClient:
 
 def _token_name(ctx: Context, role: str) -> str:
     configured = _config(ctx).name_bytes_max
+    # A write rejects a limit below `UNIQUE_CHARACTERS`, but an import does not.
     bytes_max = max(configured, UNIQUE_CHARACTERS) if 0 < configured < NAME_BYTES_MAX else NAME_BYTES_MAX
     return tokens.token_name(role, ctx.token.display_name if ctx.token else "", ctx.wall_ns, ctx.random, bytes_max)
 
 
 def _accessor_path(lease_id: str) -> str:
-    return f"accessor/{lease_id.rpartition('/')[2]}"
+    _, _, random_part = lease_id.rpartition("/")
+    return f"accessor/{random_part}"

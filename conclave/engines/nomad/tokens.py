@@ -1,7 +1,8 @@
-"""Tokens in Nomad, which chooses their ids itself.
+"""Names, finds and deletes tokens in Nomad.
 
-So each token gets a unique name, which its lease has before the token exists. The accessor is stored with the response.
-If that never happens, the token is found by its name.
+A lease is stored before its token exists, and must be able to delete the token even if Nomad's response is lost. But a token
+is deleted by its *accessor*, an id that Nomad chooses itself. So each token gets a unique name, and the lease has that name.
+`engine.py` stores the accessor when the response arrives. If it never does, the accessor is looked up by the name.
 """
 
 from collections.abc import Callable
@@ -16,7 +17,8 @@ from conclave.sdk.crypto import new_base62
 NAME_BYTES_MAX: Final = 256
 """Nomad's limit."""
 UNIQUE_CHARACTERS: Final = 10
-"""The end of a name, which has only letters and digits. In a shortened name, they are 59 random bits."""
+"""The length of the end of a name, by which it is looked up. The end has only letters and digits; in a shortened name, these
+are 59 random bits."""
 
 
 class Token(Struct, frozen=True, array_like=True):
@@ -44,8 +46,13 @@ class _Listed(Struct):
 
 
 def token_name(role: str, client: str, now_ns: int, random: Callable[[int], bytes], bytes_max: int) -> str:
-    """Return a unique name in Vault's form. A long one is shortened in front of its unique end."""
-    name = f"vault-{role}-{client}-{now_ns}{int.from_bytes(random(8)) % 10**6:06}".encode()
+    """Return a unique name in Vault's form, where `client` is the display name of the requesting token.
+
+    A name of more than `bytes_max` is cut off. That removes the time and the digits that make it unique, so it gets a random
+    end instead.
+    """
+    random_digits = int.from_bytes(random(8)) % 10**6
+    name = f"vault-{role}-{client}-{now_ns}{random_digits:06}".encode()
     if len(name) <= bytes_max:
         return name.decode()
     return name[: bytes_max - UNIQUE_CHARACTERS].decode(errors="ignore") + new_base62(random, UNIQUE_CHARACTERS)
@@ -54,7 +61,8 @@ def token_name(role: str, client: str, now_ns: int, random: Callable[[int], byte
 async def accessors_named(client: AclClient, name: str) -> list[str]:
     """Return the accessors of the tokens with a name.
 
-    The filter has no text of a client. Nomad before 1.3 ignores it, and lists all tokens.
+    The filter has only the end of the name, so no text that a client has chosen gets into its expression. Nomad before 1.3
+    ignores the filter, and lists all tokens. For both reasons, the whole names are compared here.
     """
     reply = await client.call("GET", "tokens?" + urlencode({"filter": f'Name contains "{name[-UNIQUE_CHARACTERS:]}"'}))
     client.check_revocation(reply)

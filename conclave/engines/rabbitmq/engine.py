@@ -3,9 +3,13 @@
 The engine works with the broker's management API (HTTP). An account gets the role's tags, and rights in virtual hosts and on
 topics. All leases of a mount have one lifetime, `config/lease`.
 
-A custom template may repeat names, and the broker replaces an existing user silently. So such a name must be free before its
-lease begins, and an earlier lease with that name does not delete the account of a later one (`Owner`). The rollback of a
-failed request deletes only a user with that request's password (`Draft`).
+By default, the name of an account contains a UUID. But a custom `username_template` may give the same name twice, and the
+broker silently replaces an existing user. So three rules apply to names from a custom template:
+
+* The name must be free in the broker before its lease begins.
+* An earlier lease with that name does not delete the account of a later one. `Owner` records the latest lease.
+* The lease of a failed request is revoked, too, which is called its *rollback*. By then, somebody else may have created a
+  user with that name. So a rollback deletes only a user with the request's own password, which `Draft` records.
 
 Source: Vault's page "RabbitMQ secrets engine (API)"; the broker's own API reference.
 """
@@ -60,7 +64,7 @@ NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
 RIGHTS_MAX: Final = 1_000
 """The most virtual hosts, and topics of one of them, that a role can name."""
 DRAFT_KEPT_SECONDS: Final = 30 * 86_400
-"""A rollback may have to wait for a broker that is down."""
+"""How long the `Draft` of a failed request stays. Its rollback may have to wait for a broker that is down."""
 _SALT_BYTES: Final = 4
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
@@ -253,7 +257,9 @@ class RabbitMq(Engine):
         """Create or replace a role. It needs `tags` or `vhosts`; omitted `vhost_topics` stay for its virtual hosts."""
         vhosts = _json_field(body.vhosts, "vhosts", dict[str, Rights])
         topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
-        if stored := ROLES.get(ctx, name):  # An exchange without topic rights allows every topic.
+        # An exchange without topic rights allows every topic. So a write that omits `vhost_topics` keeps the stored rights,
+        # in the virtual hosts that the role still has (`sdk/fields/restrictions.py`).
+        if stored := ROLES.get(ctx, name):
             kept = {vhost: rights for vhost, rights in stored.vhost_topics.items() if vhost in vhosts}
             # hvac sends an empty string for an unset argument. Terraform and forms remove the topics with `{}`.
             written = WriteRole(vhost_topics=topics)
@@ -289,7 +295,7 @@ class RabbitMq(Engine):
         async with locked(ctx, [account.name], "the user"):
             if connection.username_template:
                 await _check_absent(_client(ctx, connection), account)
-                account = Account(account.name, f"draft/{ctx.random(16).hex()}")
+                account = Account(account.name, draft_path=f"draft/{ctx.random(16).hex()}")
                 await ctx.atomically(lambda step: step.storage.put(account.draft_path, Draft(password, step.now_ns)))
             lease = await ctx.begin_lease(
                 account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
@@ -297,7 +303,8 @@ class RabbitMq(Engine):
             await _create(_client(ctx, connection), account, password, role)
 
         def respond(step: MountContext) -> Response:
-            """This runs before the next holder of the lock, because nothing is awaited in between."""
+            # The lock is already released. But nothing is awaited before this step, so it stores the `Owner` before the next
+            # request for this name continues.
             if connection.username_template:
                 step.storage.put(account.owner_path, Owner(lease.lease_id, step.now_ns))
                 step.storage.delete(account.draft_path)
@@ -310,8 +317,11 @@ class RabbitMq(Engine):
         account = lease.read(Account)
         async with locked(ctx, [account.name], "the user"):
             owner = ctx.storage.get(account.owner_path, Owner)
+            # If another lease has created this name since this lease began, the account is that lease's. An `Owner` from
+            # before this lease does not count: a request that fails never replaces the record.
             is_replaced = owner is not None and owner.lease_id != lease.id and owner.created_ns >= lease.issued_ns
             if not is_replaced:
+                # A successful request has deleted its draft, so only a rollback finds one.
                 draft = ctx.storage.get(account.draft_path, Draft) if account.draft_path else None
                 await _delete(_client(ctx, _connection(ctx)), account, draft)
 
@@ -325,7 +335,7 @@ class RabbitMq(Engine):
 
     @override
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
-        """Remove the draft of a failed request. Its rollback runs more than once, and so cannot do that."""
+        """Remove the old draft of a failed request. The rollback must leave the draft, because it runs more than once."""
         draft = storage.get(path, Draft)
         if draft is not None and draft.created_ns + DRAFT_KEPT_SECONDS * NANOSECONDS <= now_ns:
             storage.delete(path)
@@ -376,6 +386,7 @@ async def _check_absent(client: HttpClient, account: Account) -> None:
 
 
 async def _delete(client: HttpClient, account: Account, draft: Draft | None) -> None:
+    """Delete a user. With the draft of a failed request, leave a user that has another password."""
     if draft is not None:
         reply = await _call_for_user(client, "GET", account, "looking up the user failed")
         if not reply.is_success or _has_other_password(reply.json(), draft.password):
@@ -388,7 +399,9 @@ def _has_other_password(user: Any, password: str) -> bool:
     try:
         stored = base64.b64decode(user["password_hash"])
         algorithm = str(user["hashing_algorithm"]).removeprefix("rabbit_password_hashing_")
-        return stored[_SALT_BYTES:] != hashlib.new(algorithm, stored[:_SALT_BYTES] + password.encode()).digest()
+        salt = stored[:_SALT_BYTES]
+        digest = stored[_SALT_BYTES:]
+        return digest != hashlib.new(algorithm, salt + password.encode()).digest()
     except KeyError, TypeError, ValueError:
         return False
 
@@ -401,12 +414,15 @@ async def _call(client: HttpClient, method: str, path: str, value: Any = None) -
 
 
 async def _call_for_user(client: HttpClient, method: str, account: Account, what: str) -> Reply:
-    """Return a success, or a 404 that means that there is no such user."""
-    reply = checked = await _call(client, method, f"/api/users/{quote(account.name, safe='')}")
-    if reply.status == 404:  # A wrong address or a proxy without its route responds so, too.
-        checked = await _call(client, "GET", "/api/users?page=1&page_size=1")
-    if not checked.is_success:
-        raise rejected(checked, what)
+    """Return a success, or a 404 that means that there is no such user. Otherwise raise, with `what` in the message."""
+    reply = await _call(client, method, f"/api/users/{quote(account.name, safe='')}")
+    if reply.status == 404:
+        # A wrong address, or a proxy without this route, also responds with 404. So the list of users must be reachable.
+        listing = await _call(client, "GET", "/api/users?page=1&page_size=1")
+        if not listing.is_success:
+            raise rejected(listing, what)
+    elif not reply.is_success:
+        raise rejected(reply, what)
     return reply
 
 

@@ -1,4 +1,9 @@
-"""The connection, roles and leases of a rabbitmq mount of Vault or OpenBao."""
+"""Imports the connection, roles and leases of a rabbitmq mount of Vault or OpenBao.
+
+`ctx.source` has that server's records. Each `ctx.item` block imports one object, and the import's report counts it under the
+kind in the second argument, unless that is empty. If the block fails, its writes are undone, the report names the object, and
+the import continues (`sdk/importing/importer.py`).
+"""
 
 from typing import override
 
@@ -51,5 +56,5 @@ def _import_connection(ctx: ImportContext, record: Record) -> None:
     )
     ctx.storage.put("config/connection", connection)
     if connection.username_template:
-        with noting_rejection(ctx, "config/connection"):
+        with noting_rejection(ctx, "config/connection"):  # An invalid template is reported, but the connection stays.
             check_template(ctx, connection.username_template)

@@ -1,6 +1,10 @@
 """Roles of the ssh engine: type `ca` for certificates, type `otp` for one-time passwords.
 
-A write replaces the role, except for the restrictions that it omits.
+A write replaces the role, except for the *restrictions* that it omits: stored values that allow less than their defaults
+(`sdk/fields/restrictions.py`).
+
+An `otp` role issues passwords only for the hosts in its `cidr_list`. The *zero address* roles, which `config/zeroaddress`
+lists, ignore that field and issue them for any address.
 """
 
 from collections.abc import AsyncIterator
@@ -232,7 +236,7 @@ class RoleOperations(Engine):
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or replace a role. Omitted fields get their defaults, unless that would lift a restriction."""
         stored = find_role(ctx, name)
-        if stored and stored.key_type == body.key_type.lower():
+        if stored and stored.key_type == body.key_type.lower():  # A role that changes its type keeps nothing.
             body = _with_kept(ctx, body, stored)
         role = checked_role(Role(**asdict(body)))
         defaults = asdict(Role())
@@ -321,6 +325,7 @@ def _summary(ctx: Context, name: str) -> dict[str, str] | None:
 
 
 def _applies(field: str, role: Role) -> bool:
+    """Tell whether a field has an effect with the role's `key_type`."""
     if field in _COMMON_FIELDS:
         return True
     if role.key_type == "otp":
@@ -367,6 +372,7 @@ def _check_ca_role(role: Role) -> None:
 
 
 def _sizes(name: str, given: object) -> list[int]:
+    """Return the sizes in bits for the key type `name`. Clients send a number, a list, or a text with commas."""
     sizes = entries(given) if isinstance(given, str) else given
     if not isinstance(sizes, list):
         sizes = [sizes]

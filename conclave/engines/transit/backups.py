@@ -2,8 +2,9 @@
 
 `restore` also takes the backups of Vault and OpenBao (`vault_backups.py`).
 
-A restored key gets the approvals of the grants on its original, so a backup names its mount. One that does not, such as
-Vault's, counts as a backup of the mount that restores it.
+A *grant* on a key can require that other people approve each use (`sdk/engine/levels.py`). A backup and a restore must not be
+a way around that, so a restored key needs the approvals of its original. To find the original, a backup has the uuid of its
+mount. A backup without one, such as Vault's, counts as a backup of the mount that restores it.
 """
 
 import base64
@@ -104,13 +105,17 @@ class _ForeignStart(Struct):
 
 
 class _OwnStart(Struct, array_like=True):
-    """The start of a `Key`."""
+    """The first field of a `Key`, which is encoded as an array. Decoding skips the other fields."""
 
     name: str
 
 
 def name_in_backup(request: Request) -> str:
-    """Return the name of the key in a request's backup, without decoding the key; empty if the handler rejects it."""
+    """Return the name of the key in a request's backup, without decoding the key.
+
+    Policies and approvals need the name before the handler runs. It is empty for a malformed request, which the handler
+    rejects.
+    """
     if len(request.body) > BODY_BYTES_MAX:
         return ""
     try:
@@ -130,6 +135,7 @@ def _reject_external(key: Key) -> None:
 
 def _is_foreign(backup: str) -> bool:
     """Tell whether a backup has the format of Vault and OpenBao."""
+    # A text from a file may begin with a byte order mark or white space.
     return backup[:16].lstrip("\ufeff \t\r\n").startswith(_JSON_START)
 
 
@@ -151,14 +157,16 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
         if keyset.find(step, name) is not None and not body.force:
             raise InvalidRequest(f"1 error occurred:\n\t* key {name!r} already exists\n\n")
         keep(step, msgspec.structs.replace(key, name=name, backup_mount_uuid=""))
-        step.inherit_approvals(keyset.GRANTABLE, name, key.backup_mount_uuid or step.mount.uuid, key.name)
+        original_mount_uuid = key.backup_mount_uuid or step.mount.uuid
+        step.inherit_approvals(keyset.GRANTABLE, name, old_mount_uuid=original_mount_uuid, old_name=key.name)
         return Response()
 
     return put
 
 
 def _pieces(key: Key) -> Iterator[list[KeyVersion]]:
-    """Yield the versions to check without a pause: checking an RSA key takes milliseconds of a shared thread."""
+    """Yield the versions in groups, each of which is checked in one call of a thread."""
+    # Checking an RSA key takes milliseconds, and other requests share the threads. So a slow type has one version per group.
     versions = list(key.versions.values())
     length = 1 if key.kind.is_slow else len(versions)
     return (versions[start : start + length] for start in range(0, len(versions), length))
@@ -169,8 +177,9 @@ def _check_versions(key: Key, versions: Sequence[KeyVersion]) -> None:
     try:
         for version in versions:
             if version.key or key.kind.is_symmetric:
+                # `check_kept` returns the public half of a valid key, which is empty for a symmetric one.
                 is_sound = primitives.check_kept(key.kind, version.key) == version.public_text
-            else:
+            else:  # Only the public half was imported. No keys can be derived from that.
                 primitives.check_type(key.kind, version.public)
                 is_sound = not key.is_derived
             if not is_sound:

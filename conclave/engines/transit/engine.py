@@ -1,10 +1,12 @@
 """The transit engine, assembled from its groups of operations.
 
-Most of this file makes the guards of policies hold at every route to a key version. For example, a `deny` on
-`export/encryption-key/orders/3` would be useless if the client could get version 3 by exporting the whole key, by asking
-for `latest`, or through a backup or `byok-export`. So `Transit.same_routes` links these routes, and `Transit.other_names`
-lists the versions that a request reveals. The core then checks the guards at the path of each one. A *folder* is such a
-path without its version: `export/encryption-key/orders/`.
+A *guard* is a rule of a policy that restricts: a `deny`, a rule for parameters, or a control group. Most of this file makes
+guards hold at every route to a key version. For example, a `deny` on `export/encryption-key/orders/3` would be useless if the
+client could get version 3 by exporting the whole key, by asking for `latest`, or through a backup or `byok-export`. So
+`Transit.same_routes` links these routes, and `Transit.other_names` lists the versions that a request reveals. The core then
+checks the guards at the path of each one. A *folder* is such a path without its version: `export/encryption-key/orders/`.
+
+`sdk/engine/base.py` explains the class attributes of `Transit`.
 """
 
 import re
@@ -32,15 +34,19 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import decode_fields
 
 RULED_VERSIONS_MAX: Final = 200
-"""Versions that rules may tell apart in a request for a whole key; each costs a match in the same step."""
+"""The most versions of a key that the client's policies may treat differently, in a request for the whole key.
+
+The path of each is matched against the policies, and no other request runs meanwhile.
+"""
 _EXPORTS: Final = ("export/{_kind}/{name}", "export/{_kind}/{name}/{version}")
+"""The routes of an export. The `_` marks a placeholder that does not name the key; a backup or `byok-export` has no kind."""
 
 
 def _secret_of(version: KeyVersion) -> bytes:
     """Return the secret that is lost if a restore removes this version.
 
-    An external key stays at its holder. But the version's `hmac_key` is the `owner` of its encryptions, and a plaintext
-    with the form of an unseal key decrypts only with the same owner (`ExternalKey.encrypt`).
+    An external key stays in an HSM or another server, so a restore cannot lose it. But the version's `hmac_key` is passed to
+    `ExternalKey.encrypt` as the `owner`, and a plaintext with the form of an unseal key decrypts only with the same owner.
     """
     return version.hmac_key if version.external_ref else version.key
 
@@ -74,14 +80,15 @@ def _judged_versions(ctx: MountContext, key: Key, folder: str) -> list[str]:
 
 
 def _version_folders(key: Key, name: str, path: str, values: Mapping[str, str]) -> list[tuple[dict[str, str], str]]:
-    """Return the folders of the key versions that a request reveals, each after the values of its placeholders."""
+    """Return the folders of the key versions that a request reveals, as pairs of (values of placeholders, folder)."""
     if "kind" in values:
         kinds = [values["kind"]]
-    else:
+    else:  # A backup or a `byok-export` names no kind, so it counts as an export of each kind that the key has.
         has_kind = {"encryption-key": key.kind.encrypts, "signing-key": key.kind.signs, "hmac-key": True}
         kinds = [kind for kind in has_kind if has_kind[kind]]
     folders = []
     for kind in kinds:
+        # The patterns of `same_routes` have two names each for the key and for the kind.
         placeholders = {"name": name, "source": name, "kind": kind, "_kind": kind}
         folders.append((placeholders, f"export/{kind}/{name}/"))
     is_byok_export = "source" in values
@@ -101,7 +108,9 @@ def _revealed_versions(ctx: MountContext, key: Key, folder: str, requested: str 
 
 
 def _replaced_key(ctx: Context) -> Key | None:
-    name = decode_fields(Backup, ctx.request)[0].name or name_in_backup(ctx.request)
+    """Return the key that a request to `restore` would replace. It must not change while the request waits for approval."""
+    body, _ = decode_fields(Backup, ctx.request)
+    name = body.name or name_in_backup(ctx.request)
     return find(ctx, name) if name and "/" not in name else None
 
 
@@ -157,24 +166,25 @@ class Transit(
         Spelling(f"{start}/{{version}}", _version_in_path, keeps_typed=True)
         for start in ("export/{kind}/{name}", "byok-export/{destination}/{source}")
     )
+    # A restore of the cluster's backup reports the key versions that it removes, and the retired ones that work again.
     compared = (
         Compared(
             Loss.KEY_VERSIONS,
             "key/",
             Key,
-            lambda key: [_secret_of(version) for version in key.versions.values()],
-            lambda name, _: f"keys/{name}",
+            values=lambda key: [_secret_of(version) for version in key.versions.values()],
+            name=lambda name, _: f"keys/{name}",
         ),
         Compared(
             Loss.RETIRED_KEYS,
             "key/",
             Key,
-            lambda key: [
+            values=lambda key: [
                 _secret_of(version)
                 for number, version in key.versions.items()
                 if number >= key.min_decryption_version and not key.is_soft_deleted
             ],
-            lambda name, _: f"keys/{name}",
+            name=lambda name, _: f"keys/{name}",
         ),
     )
     snapshot_reads = ("config/*", "keys*")
@@ -183,6 +193,8 @@ class Transit(
 
     @override
     def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        # `batch_input` is undecoded JSON. Its items replace the request's own fields, but `sign` and `hmac` still use the
+        # request's `key_version`.
         is_batch = bytes(getattr(body, "batch_input", b"")) not in (b"", b"null")
         if is_batch:
             yield from ("plaintext", "ciphertext", "input", "signature", "hmac", "context", "associated_data")
@@ -195,7 +207,10 @@ class Transit(
 
     @override
     def other_names(self, ctx: MountContext, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:
-        """Return the name in a backup that is restored without another one, or what an export or a backup shows."""
+        """Return the values of placeholders for the further paths whose guards must hold for a request.
+
+        For a restore without a name, that is the name in its backup. For an export or a backup, it is each revealed version.
+        """
         if path == "restore" and "name" not in values:
             return [{"name": name_in_backup(ctx.request)}]
         if not path.startswith(("export/", "byok-export/", "backup/")):

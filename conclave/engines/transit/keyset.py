@@ -50,7 +50,7 @@ class KeyVersion(Struct, array_like=True, frozen=True, dict=True):
     hmac_key: bytes
     public_text: str = ""
     certificate_chain: str = ""  # PEM, leaf first
-    external_ref: str = ""  # "CONFIGURATION:KEY", instead of `key`
+    external_ref: str = ""  # "CONFIGURATION:KEY" instead of `key`, for a key that stays in an HSM or another server
 
     @cached_property
     def private(self) -> PrivateKey:
@@ -82,7 +82,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     versions: dict[int, KeyVersion]
     latest_version: int = 1
     min_decryption_version: int = 1
-    min_encryption_version: int = 0
+    min_encryption_version: int = 0  # 0: no minimum of its own
     min_available_version: int = 0
     is_derived: bool = False
     is_convergent: bool = False
@@ -91,11 +91,13 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     allows_deletion: bool = False
     is_soft_deleted: bool = False
     auto_rotate_period_seconds: int = 0  # see rotation.py
-    key_size: int = 0
+    key_size: int = 0  # in bytes; only for the type `hmac`, which has no fixed size
     is_imported: bool = False  # its latest version was imported
     allows_rotation: bool = True
-    derives_like_vault: bool = False  # convergent nonces and derived Ed25519 keys; False: as in release 0.1.0
-    has_counter_kdf: bool = False  # Vault created it before it had HKDF, or imported it
+    # Whether convergent nonces and derived Ed25519 keys are computed as in Vault; otherwise as in Conclave 0.1.0.
+    derives_like_vault: bool = False
+    # Whether keys are derived by HMAC with a counter instead of HKDF. Vault does so for its oldest and its imported keys.
+    has_counter_kdf: bool = False
     last_vault_nonce_version: int = 0  # up to this version, convergent nonces ignore associated data, as in Vault
     backup_mount_uuid: str = ""  # only in a backup: the mount that has written it
 
@@ -106,7 +108,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
 
     @property
     def is_sound(self) -> bool:
-        """Whether the settings of a key from elsewhere fit its versions and its type."""
+        """Whether its settings fit its versions and its type. That is not certain for a key from a backup or an import."""
         if self.type not in ALL_TYPES:
             return False
         highest_minimum = max(self.min_decryption_version, self.min_encryption_version, self.min_available_version)
@@ -337,6 +339,7 @@ _USES: Final = (
     *(f"{verb}/{{name}}{algorithm}" for verb in ("sign", "verify", "hmac") for algorithm in ("", "/*")),
 )
 GRANTABLE: Final = levels.usable("keys/{name}", dict.fromkeys(_USES, "update"))
+"""What `conclave access grant` offers for a key: the level `use`, which permits `update` on the paths of `_USES`."""
 
 
 def check_capacity(versions: Sequence[KeyVersion]) -> None:
@@ -371,7 +374,8 @@ def new_version(ctx: Context, kind: KeyType, key_size: int = 0) -> KeyVersion:
     """Create a version of a key type that is quick to generate; symmetric keys use the context's random source."""
     if kind.is_symmetric:
         key = ctx.random(kind.key_bytes or key_size)
-        return KeyVersion(ctx.now_ns, key, key if kind.name == "hmac" else ctx.random(HMAC_KEY_BYTES))
+        hmac_key = key if kind.name == "hmac" else ctx.random(HMAC_KEY_BYTES)
+        return KeyVersion(ctx.now_ns, key, hmac_key)
     assert kind.generate is not None, "all asymmetric types have a generator"
     return version_of(ctx, kind.generate())
 
@@ -387,7 +391,7 @@ def find(ctx: Context, name: str) -> Key | None:
 
 
 def usable(ctx: Context, name: str, missing: str = NOT_FOUND) -> Key:
-    """Return a key for use.
+    """Return a key for use. `missing` is the message if it does not exist.
 
     Raises:
         InvalidRequest: it does not exist, or is soft-deleted.
@@ -413,7 +417,10 @@ def save(ctx: Context, key: Key) -> None:
 
 
 def join(number: int, payload: bytes, alphabet: str = "") -> str:
-    """Return "vault:v2:payload"; without padding in the JWS alphabet."""
+    """Return "vault:v2:payload", with the payload in Base64.
+
+    `alphabet` has two characters that replace "+" and "/", as "-_" does for JWS. The padding is then left out.
+    """
     if not alphabet:
         return f"{PREFIX}{number}:{primitives.encode_base64(payload)}"
     return f"{PREFIX}{number}:{base64.b64encode(payload, alphabet.encode()).decode().rstrip('=')}"

@@ -1,11 +1,14 @@
 """The rule for writes that replace a role: an omitted field gets its default, unless that would lift a restriction.
 
-So an omission can remove a permission, as in Vault, but only a written value can add one. The response names the restrictions
-that a write keeps, and those that it empties.
+A *restriction* is a stored value that allows less than its field's default, such as `allow_localhost=false` or a short
+`max_ttl`. In Vault, a script that writes only some other field resets it silently. Here, an omission can remove a permission,
+as in Vault, but only a written value can add one. The response names the restrictions that a write keeps, and those that it
+empties.
 
-Terraform's provider is the exception. It lifts some restrictions only by omitting them, and its plan would never become empty
-if they stayed. It does not identify itself, so `is_whole_role` judges by the fields. An older provider that lacks a field, or
-a script, can send the same bytes. Therefore such a write gets a warning for what it lifts.
+Terraform's provider is the exception. It lifts some restrictions only by omitting them. If they stayed, Terraform would plan
+the same change again and again. The provider does not identify itself, so `is_whole_role` recognizes it by the fields that it
+sends. But a script, or an older provider that lacks a field, can send the same bytes without meaning to lift anything.
+Therefore such a write gets a warning that names the restrictions that it lifts.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -24,11 +27,11 @@ def with_restrictions[S: Struct](
     lifted_if_omitted: Collection[str] = (),
     is_blank_omitted: bool = False,
 ) -> S:
-    """Return the fields of a write with the stored restrictions that it omits. Name the kept and the emptied ones.
+    """Return the fields of a write with the stored restrictions that it omits. Warn of the kept and the emptied ones.
 
     Args:
         ctx: the request's context.
-        written: its fields, which all have defaults.
+        written: the request's decoded fields, which all have defaults.
         restrictions: the stored values of the fields whose defaults can allow more. Those of `ttl` and `max_ttl` count only
             if they are shorter than the lifetimes that would apply instead.
         lifted_if_omitted: the restrictions that this write's client can only lift by omitting them.
@@ -44,7 +47,8 @@ def with_restrictions[S: Struct](
         ctx.advise(f"these omitted fields keep their stored values: {', '.join(changed)}")
     result = structs.replace(written, **kept)
 
-    # Where the default is not empty, an empty value may be the stricter one, as in `allow_localhost=false`.
+    # A restriction counts as lifted if it had a value and is now empty, false or 0. That holds only for fields whose default
+    # is empty. In the others, the empty value may be the stricter one, as in `allow_localhost=false`.
     defaults = type(written)()
     unlimited_if_empty = [name for name in binding if not getattr(defaults, name)]
     report_lifted(ctx, [name for name in unlimited_if_empty if binding[name] and not getattr(result, name)])
@@ -52,7 +56,9 @@ def with_restrictions[S: Struct](
 
 
 def _binding(ctx: Context, written: Struct, restrictions: Mapping[str, Any], *, keeps_max_ttl: bool) -> dict[str, Any]:
-    """Return the restrictions without the lifetimes that are no shorter than those that would apply instead."""
+    """Return the restrictions that restrict something: all of them, except for a `ttl` or `max_ttl` that is too long."""
+    # Without a stored lifetime, the mount's applies. For example, if the mount's default is 1h, a stored `ttl` of 10m
+    # restricts, but one of 2h does not. Nor does the 10m if the `max_ttl` after this write is 5m.
     binding = {name: value for name, value in restrictions.items() if name not in {"ttl", "max_ttl"}}
     effective_max_ttl = getattr(written, "max_ttl", 0) or ctx.mount.max_lease_ttl_seconds
     stored_max_ttl = restrictions.get("max_ttl", 0)
@@ -68,7 +74,11 @@ def _binding(ctx: Context, written: Struct, restrictions: Mapping[str, Any], *, 
 
 
 def report_lifted(ctx: Context, names: Collection[str]) -> None:
-    """Name the restrictions that a write has lifted. If it has a value for each, the response keeps Vault's status."""
+    """Warn of the restrictions that a write has lifted.
+
+    If the client has sent a value for each of them, an empty response keeps the status 204, as in Vault. If it has lifted one
+    by an omission, the response gets a body with the warning, and the status 200.
+    """
     if not names:
         return
     text = f"this write has lifted these restrictions: {', '.join(sorted(names))}"
@@ -80,7 +90,9 @@ def report_lifted(ctx: Context, names: Collection[str]) -> None:
 
 
 def is_whole_role(ctx: Context, switches: Iterable[str]) -> bool:
-    """Tell whether a write has the shape of Terraform's: all these switches as JSON booleans, and no unset field.
+    """Tell whether a write looks like Terraform's: it has all `switches` as JSON booleans, and no null or empty string.
+
+    `switches` are the names of the boolean fields that Terraform's provider always sends.
 
     The command line sends switches as strings, and hvac sends null or an empty string for each unset argument.
     """

@@ -4,8 +4,9 @@ A role's statement is a JSON list of ACL rules: `["~cache:*", "+@read"]`. Withou
 host must have verified TLS, whatever the scheme of `connection_url` is.
 
 A server keeps its accounts only in memory, so each change is followed by `ACL SAVE`. Otherwise a restart would bring back old
-passwords and revoked accounts. The change has happened even if the server cannot save it, so that failure is no error.
-It is logged, and the set-up and each rotation warn of it. An operator may deny the command to keep the file unchanged.
+passwords and revoked accounts. The change has happened even if the server cannot save it, so a failed `ACL SAVE` is no error.
+It is logged, and the write of the connection and each rotation warn of it, unless the server has no ACL file at all. An
+operator may deny the command to keep the ACL file unchanged.
 
 Source: Vault's page "Redis database plugin HTTP API"; the page "ACL" of Redis' documentation.
 """
@@ -41,15 +42,15 @@ from conclave.sdk.formats import are_local, clean_value
 log = logging.getLogger(__name__)
 
 HANDSHAKE_SECONDS_MAX: Final = 5
-"""A server without TLS does not respond to a handshake."""
+"""The timeout for connecting with TLS. It is short, because a server without TLS does not respond to a handshake."""
 _NOT_READY: Final = re.compile("closed by server|reset by peer|max number of clients|loading the dataset")
-"""The driver has one type for these errors and for an unreachable server."""
+"""Failures of a login that are worth a retry. Only their text tells them from an unreachable server: the type is the same."""
 _NO_ACL_FILE: Final = "not configured to use an ACL file"
 _NOT_SAVED: Final = (
     "The database did not save its accounts, so its restart will bring back old passwords and revoked accounts. "
     "The connection's account needs +acl|save, and the server a writable ACL file. The server says: {cause}"
 )
-_SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True}
+_HAS_TLS_BY_SCHEME: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True}
 
 
 class Redis(Plugin):
@@ -84,8 +85,8 @@ class Redis(Plugin):
         self._authorities = certificates_of(details, "ca_cert") if details.get("tls") else None
         self._settings = settings
         self._details = details
-        self._password = settings.passwords[0]
-        self._is_saving = True
+        self._password = settings.passwords[0]  # the one to try first; after a login, the one that has worked
+        self._has_saved_last_time = True
         self._pool: Pool[Any] = Pool(self._connect, _close, limits(details), _is_lost, _ping)
 
     def _new_connection(self, password: str) -> Any:
@@ -109,13 +110,14 @@ class Redis(Plugin):
             ssl_cert_reqs="none" if details.get("insecure_tls") else "required",
             ssl_check_hostname=not details.get("insecure_tls"),
             ssl_include_verify_flags=[ssl.VERIFY_X509_PARTIAL_CHAIN],
-            # Many private authorities lack an extension.
+            # The strict check would reject many private authorities, whose certificates lack an extension that it requires.
             ssl_exclude_verify_flags=[ssl.VERIFY_X509_STRICT],
             **arguments,
         )
 
     async def _connect(self) -> Any:
         errors = driver("redis.exceptions", "redis")
+        # During a rotation, the account has one of two passwords. Only a wrong password leads to trying the next one.
         text = ""
         for password in dict.fromkeys((self._password, *self._settings.passwords)):
             connection = self._new_connection(password)
@@ -126,8 +128,11 @@ class Redis(Plugin):
                 if not isinstance(error, (OSError, errors.RedisError)):
                     raise
                 text = hidden(reason(error), self._settings.passwords)
-                if not isinstance(error, errors.AuthenticationError):
-                    raise (NotReady if _NOT_READY.search(text) else NotAdmitted)(text) from None
+                if isinstance(error, errors.AuthenticationError):
+                    continue
+                if _NOT_READY.search(text):
+                    raise NotReady(text) from None
+                raise NotAdmitted(text) from None
             else:
                 self._password = password
                 return connection
@@ -136,13 +141,14 @@ class Redis(Plugin):
     @override
     @classmethod
     def unfilled(cls, purpose: Purpose, statements: Sequence[str]) -> str:
-        """Only the rules of a creation are sent, and as they are."""
+        """No placeholder has a value here: creation statements are sent unchanged, and other statements are not sent."""
         return next(placeholders_in(statements, None), "") if purpose is Purpose.CREATION else ""
 
     @override
     @classmethod
     def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
         url = clean_value(str(settings.details.get("connection_url") or ""))
+        # Only host and port matter here. With `requires_tls`, TLS parameters in the address cause no error.
         server = _server_of(url, requires_tls=True) if url else settings.details
         return settings.username, {(server.get("host"), str(server.get("port")))}
 
@@ -174,10 +180,12 @@ class Redis(Plugin):
             return await self._await_save(connection)
 
     async def _change(self, *words: str, secret: str = "") -> str:
-        """Change an account, and return any warning. `SAVE` goes with it, so a lost connection is unlikely to part them."""
+        """Send `ACL` with these words, then `ACL SAVE`, and return any warning. Messages hide the password `secret`."""
         async with self._connection(secret) as connection:
+            # Both commands are sent together, so that a lost connection is unlikely to leave a change unsaved.
             await connection.send_packed_command(connection.pack_commands([("ACL", *words), ("ACL", "SAVE")]))
-            await connection.read_response()  # After an error, the pool closes the connection.
+            # If this raises, the response to `ACL SAVE` stays unread. That is safe: the pool then closes the connection.
+            await connection.read_response()
             return await self._await_save(connection)
 
     @contextlib.asynccontextmanager
@@ -201,10 +209,10 @@ class Redis(Plugin):
         except driver("redis.exceptions", "redis").ResponseError as error:
             if _NO_ACL_FILE not in str(error):
                 cause = hidden(reason(error), self._settings.passwords)
-        if cause and self._is_saving:
+        if cause and self._has_saved_last_time:
             fields = {"host": self._details["host"], "port": self._details["port"], "reason": cause}
             log.warning("Redis did not save its accounts, so its restart will undo their changes", extra=fields)
-        self._is_saving = not cause
+        self._has_saved_last_time = not cause
         return _NOT_SAVED.format(cause=cause) if cause else ""
 
     @override
@@ -225,6 +233,7 @@ class Redis(Plugin):
     @override
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> str:
         del statements
+        # `ACL SETUSER` would create a missing user, so the user is looked up first.
         async with self._connection() as connection:
             await connection.send_command("ACL", "GETUSER", name)
             user = await connection.read_response()
@@ -239,7 +248,8 @@ class Redis(Plugin):
 
 async def _ping(connection: Any) -> None:
     await connection.send_command("PING")
-    with contextlib.suppress(driver("redis.exceptions", "redis").NoPermissionError):  # +@admin lacks PING
+    # An account with only `+@admin` may not send PING. But the denial also shows that the connection works.
+    with contextlib.suppress(driver("redis.exceptions", "redis").NoPermissionError):
         await connection.read_response()
 
 
@@ -253,11 +263,12 @@ async def _close(connection: Any) -> None:
 
 
 def _details_of(settings: Settings) -> dict[str, Any]:
-    """Return the fields of a connection, with those that its address and the default of TLS stand for."""
+    """Return the fields of a connection, with `host`, `port` and `tls` from its `connection_url` if it has one."""
     details = dict(settings.details)
     url = clean_value(str(details.get("connection_url") or ""))
     if url:
         details |= _server_of(url, requires_tls=bool(details.get("tls")))
+    # Another host gets TLS unless the operator has written the field `tls`. Imported and older connections lack this default.
     if settings.defaults_to_tls and "tls" not in settings.details and not are_local([details.get("host")]):
         details["tls"] = True
     return details
@@ -271,9 +282,10 @@ def _server_of(url: str, *, requires_tls: bool) -> dict[str, Any]:
         port = parts.port or 6379
     except ValueError:
         raise InvalidRequest("connection_url has an invalid host or port") from None
-    if parts.scheme not in _SCHEMES:
+    if parts.scheme not in _HAS_TLS_BY_SCHEME:
         raise InvalidRequest("connection_url must begin with redis://, rediss://, valkey:// or valkeys://")
-    has_tls = requires_tls or _SCHEMES[parts.scheme]
+    has_tls = requires_tls or _HAS_TLS_BY_SCHEME[parts.scheme]
+    # The query is not used. So an address such as `redis://host?ssl=true` is rejected instead of silently going without TLS.
     requested = (value.lower() for name, value in parse_qsl(parts.query) if name.lower().startswith(("ssl", "tls")))
     if not has_tls and any(value not in {"0", "false"} for value in requested):
         raise InvalidRequest("connection_url must begin with rediss:// or valkeys:// for TLS")

@@ -1,7 +1,10 @@
 """Roles: the names, keys, usages and lifetimes that certificates may have. `rules.py` and `validity.py` enforce them.
 
-A write replaces the role, except for the restrictions that it omits; a PATCH changes single fields.
-Record: `roles/<name>`, with the names of its fields.
+A write replaces the role, except for the *restrictions* that it omits: stored values that allow less than their defaults
+(`sdk/fields/restrictions.py`). A PATCH changes single fields.
+
+`WriteRole` is a role as clients send and read it, and `Role` is its stored form. The record `roles/<name>` is a map by field
+name, so the order of the fields does not matter.
 """
 
 from collections.abc import Iterable, Iterator
@@ -46,7 +49,7 @@ PATTERNS_MAX: Final = 128
 """Globs and templates among them; each name is compared with each of these."""
 REPORTED_ROLES: Final = roles_in("roles/")
 LOOPBACK: Final = ["127.0.0.0/8", "::1/128"]
-"""The addresses of a new role; published scripts request certificates for them."""
+"""The default of `allowed_ip_sans_cidr`. It has these addresses because published scripts request certificates for them."""
 WITHIN_MAX_TTL: Final = "max-ttl"
 """The `not_after_bound` of a new role."""
 _RESTRICTIONS: Final = (
@@ -98,6 +101,7 @@ _USAGES: Final = (
     "ext_key_usage",
     "ext_key_usage_oids",
 )
+"""The fields that give a certificate its extended key usages."""
 
 
 class Domains(Struct, frozen=True):
@@ -239,8 +243,8 @@ class WriteRole(Struct):
 class Role(WriteRole, dict=True):
     """A stored role. Its defaults are Vault's, for imported roles and for requests without a role.
 
-    An older member rejects every request under a `not_after_bound` that it does not know. So `max-ttl` is stored as
-    `permit`, with `is_within_max_ttl`.
+    A cluster member with an older release does not know the `not_after_bound` `max-ttl`, and would reject every request for
+    such a role. So that value is stored as `permit`, with `is_within_max_ttl`.
     """
 
     not_after_bound: String = "permit"
@@ -313,7 +317,8 @@ class RoleOperations(Engine):
         """Create or replace a role. Omitted fields get their defaults, unless that would lift a restriction."""
         if current := find_role(ctx.storage, name):
             stored = current.as_fields()
-            body = _with_kept_addresses(ctx, _with_kept(ctx, body, stored), stored)
+            body = _with_kept(ctx, body, stored)
+            body = _with_kept_addresses(ctx, body, stored)
         else:
             body = _with_addresses(ctx, body)
         return store_role(ctx, name, Role.of(body))
@@ -337,7 +342,8 @@ def _with_kept(ctx: Context, role: WriteRole, stored: WriteRole) -> WriteRole:
     """
     written_ttl = role.ttl
     role = with_restrictions(ctx, role, values_of(stored, _restrictions(ctx, role, stored)))
-    if not any(getattr(role, each) for each in _USAGES):  # A certificate without usages is valid for all.
+    # A certificate without extended key usages is valid for all of them. So if the write leaves none, the omitted ones stay.
+    if not any(getattr(role, each) for each in _USAGES):
         role = with_restrictions(ctx, role, values_of(stored, _USAGES))
     if stored.not_after:
         # A fixed end overrides `ttl` and `max_ttl`, so it is a restriction only if it comes before the end they give.
@@ -366,6 +372,8 @@ def _restrictions(ctx: Context, written: WriteRole, stored: WriteRole) -> Iterat
         yield "key_usage"
     if stored.key_type != "any":
         yield "key_type"
+        # The size is a restriction if it exceeds the default size of its type, which `key_kind` returns for 0. It means
+        # nothing for another type, or for Ed25519.
         keeps_type = ctx.request.parameters().get("key_type") is None or written.key_type == stored.key_type
         if keeps_type and stored.key_type != "ed25519" and stored.key_bits > key_kind(stored.key_type, 0).bits:
             yield "key_bits"
@@ -374,11 +382,13 @@ def _restrictions(ctx: Context, written: WriteRole, stored: WriteRole) -> Iterat
 def _with_kept_addresses(ctx: Context, role: WriteRole, stored: WriteRole) -> WriteRole:
     """Adjust the address ranges of a role that is written again.
 
-    Terraform sends `allow_ip_sans=true` by default, and its plan does not show the ranges. So its write asks for every
-    address only if it turns that switch on.
+    `_with_addresses` takes a sent `allow_ip_sans=true` as a request for every address. But Terraform sends that value by
+    default, and its plan does not show the ranges. So Terraform's write leaves the ranges of a role that already allows IP
+    addresses. It asks for every address only if it changes `allow_ip_sans` from false to true.
     """
     was_limited = stored.allow_ip_sans and bool(stored.allowed_ip_sans_cidr)
-    if not (was_limited and is_whole_role(ctx, _SWITCHES)):
+    keeps_ranges = was_limited and is_whole_role(ctx, _SWITCHES)
+    if not keeps_ranges:
         role = _with_addresses(ctx, role)
     if was_limited and role.allow_ip_sans and not role.allowed_ip_sans_cidr:
         report_lifted(ctx, ["allowed_ip_sans_cidr"])
@@ -411,6 +421,7 @@ def _with_addresses(ctx: Context, role: WriteRole) -> WriteRole:
 
 
 def _risks(ctx: MountContext, name: str) -> Iterator[Risk]:
+    """Yield the unsafe settings of a role for `conclave report`, each with the PATCH that mends it."""
     role = find_role(ctx.storage, name)
     if role is None:
         return
@@ -452,19 +463,24 @@ def store_role(ctx: Context, name: str, role: Role) -> Response:
 
 
 def as_written(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that write a role, without the default hash of its issuer."""
+    """Return the fields that write a role again when it is recovered from a snapshot; `shown` is the result of its read.
+
+    A read may show a default for `signature_bits`. The stored value replaces it, so that the default is not stored.
+    """
     return shown | {"signature_bits": or_not_found(find_role(ctx.storage, name)).signature_bits}
 
 
 def _shown(ctx: Context, role: Role) -> dict[str, Any]:
-    """Return the fields. As in Vault, the default hash appears unless the key of the role's issuer determines it."""
+    """Return the fields of a read."""
+    # As in Vault, an unset `signature_bits` is shown as the default 256 for an RSA issuer or a missing one. With other
+    # issuers, the key determines the hash, so it is shown as 0.
     issuer = catalog_of(ctx.storage).find_issuer(role.issuer_ref)
     default_bits = 256 if issuer is None or issuer.kind.type == "rsa" else 0
     return structs.asdict(role.as_fields()) | {"signature_bits": role.signature_bits or default_bits}
 
 
 def _complete(ctx: Context, role: Role) -> None:
-    """Bring the fields into their stored form."""
+    """Bring the fields into their stored form, in place."""
     role.issuer_ref = role.issuer_ref or DEFAULT
     role.not_before_bound = role.not_before_bound or "permit"
     role.not_after_bound = role.not_after_bound or "permit"
@@ -477,8 +493,9 @@ def _complete(ctx: Context, role: Role) -> None:
     if role.no_store and role.generate_lease:
         ctx.warn("no_store and generate_lease exclude each other; no_store takes priority")
         role.generate_lease = False
+    # A string in a list field is split at its commas. That is wrong for a JSON list, so this one is parsed from the request.
     policies = ctx.request.parameters().get("policy_identifiers")
-    if isinstance(policies, str) and policies.lstrip().startswith("["):  # its commas do not separate entries
+    if isinstance(policies, str) and policies.lstrip().startswith("["):
         try:
             parsed = msgspec.json.decode(policies, type=list[extensions.Policy])
             role.policy_identifiers = msgspec.convert([msgspec.json.encode(each).decode() for each in parsed], Strings)
@@ -507,4 +524,4 @@ def _check_name_rules(role: Role) -> None:
         raise InvalidRequest(f"allowed_domains has at most {PATTERNS_MAX} globs and templates")
     if role.allowed_other_sans != ["*"]:
         for pattern in role.allowed_other_sans:
-            other_name(pattern)
+            other_name(pattern)  # rejects a malformed one

@@ -1,10 +1,15 @@
-"""Recovers a mount: copies its records and tasks under a new uuid, and enables it in a last step. Leases are left out.
+"""Recovers a whole mount from a snapshot that an operator has loaded beside the live state (`sources.py`).
 
-Until that step, no request reaches the copy, and its uuid is in the area `unfinished-mounts`. The active node deletes the
-copies there that it is not working on. So an interrupted recovery leaves nothing, whatever has interrupted it.
+A mount can be too large for one atomic step. So its records and tasks are copied in *pieces*, one in each step, under a new
+uuid. Leases are left out. A last step enables the *copy*.
 
-A request copies for a limited time. If that is not enough, it responds with 202, and its repetition continues.
-`auth_methods.py` has the further rules for auth methods.
+Until that step, no request reaches the copy, and its uuid is in the core's directory `unfinished-mounts`. The active node
+deletes the copies there that it is not working on. So an interrupted recovery leaves nothing, whatever has interrupted it.
+
+A request copies for a limited time. If that is not enough, it responds with 202, and the client repeats it to continue.
+
+An auth method keeps its accessor, and also gets back its *aliases*: the names that map its users and groups to identities.
+`auth_methods.py` has the rules for that.
 """
 
 import asyncio
@@ -65,11 +70,11 @@ log = logging.getLogger(__name__)
 MOUNTS: Final = "sys/mounts/"
 METHODS: Final = "sys/auth/"
 STEP_BYTES: Final = 256 << 10
-"""The size of a step, unless it has a single record."""
+"""The largest size of a piece, unless it has a single record."""
 RECORD_BYTES: Final = 512
 """Added for each record and each directory above it, so that a step of small records takes a few milliseconds."""
 UNFINISHED_MAX: Final = 4
-"""Copies that wait for their next request; a further one replaces the oldest."""
+"""The most copies that wait for their next request; a further one replaces the oldest."""
 RETRY_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.05
 ALIAS_BYTES: Final = 8 << 10
@@ -86,7 +91,7 @@ class _Record(NamedTuple):
 
 
 class _Checksum(NamedTuple):
-    """Of an auth method's aliases in the snapshot."""
+    """The checksum of an auth method's aliases in the snapshot. They must be the aliases that the method had last."""
 
     value: bytes
 
@@ -105,15 +110,17 @@ class _Key(NamedTuple):
 
 
 class _Sized(NamedTuple):
-    """An item, and its share of `STEP_BYTES`. What is left out has no item, but a size, because reading it takes time."""
+    """An item, and its share of `STEP_BYTES`. A record that is read but not copied takes time, too; its item is None."""
 
     item: _Item | None
     size_bytes: int
 
 
 class _Copy(Struct):
-    mount: Mount
-    pieces: Iterator[_Piece]
+    """An unfinished recovery. It is only in memory, so a new leader starts again."""
+
+    mount: Mount  # the new one
+    pieces: Iterator[_Piece]  # those that remain; a repeated request continues this iterator
     record_count: int = 0
 
 
@@ -140,15 +147,16 @@ class MountRecovery:
         old, engine = await _recoverable(ctx, source)
         key = _Key(snapshot.id, old.uuid, ctx.view.namespace.uuid, path)
         async with self._lock:
-            awaits_repetition = False  # Every other end, with or without success, forgets the copy.
+            # The copy is kept only if the client has to repeat the request. After a success or an error, it is forgotten.
+            awaits_repetition = False
             try:
                 copy = self._copies.get(key)
                 if copy is None:
                     if old.is_auth and not await self._free_accessor(ctx, old, has_time):
-                        return _unfinished(ctx, 0)
-                    copy = self._add(key, _Copy(_renewed(ctx, old, path), _pieces(source.view, old, engine)))
+                        return _unfinished(ctx, record_count=0)
+                    copy = self._add(key, _Copy(_new_mount_like(ctx, old, path), _pieces(source.view, old, engine)))
                     await ctx.atomically(partial(_begin, copy.mount))
-                    snapshot.resources.callback(self._forget, key)
+                    snapshot.resources.callback(self._forget, key)  # Unloading the snapshot abandons the copy.
                 for piece in copy.pieces:
                     await ctx.atomically(partial(_store, copy.mount, piece))
                     copy.record_count += sum(not isinstance(each, _Checksum) for each in piece)
@@ -161,7 +169,9 @@ class MountRecovery:
                     self._forget(key)
 
     async def _free_accessor(self, ctx: RequestContext, mount: Mount, has_time: Callable[[], bool]) -> bool:
-        """Wait until the aliases of a disabled auth method, and of its other copies, are deleted; False if time is up."""
+        """Abandon the other copies of an auth method, and wait until no alias has its accessor; False if time is up."""
+        # The aliases of a disabled method or an abandoned copy are deleted in the background, by their accessor. The new copy
+        # has the same accessor, so a deletion that is still running would remove its aliases, too.
         for key in [key for key, each in self._copies.items() if each.mount.accessor == mount.accessor]:
             self._forget(key)
 
@@ -184,6 +194,7 @@ class MountRecovery:
         return copy
 
     def _forget(self, key: _Key) -> None:
+        """Stop working on a copy. Unless it was enabled, it is then abandoned, and its records are deleted."""
         if self._copies.pop(key, None) is not None:
             self._scope.spawn(self._clean_up(self._scope))
 
@@ -200,6 +211,7 @@ class MountRecovery:
         unfinished = view.area(AREA_UNFINISHED_MOUNTS)
         abandoned = set(unfinished.list()) - {each.mount.uuid for each in self._copies.values()}
         for mount_uuid in abandoned:
+            # `_begin` has stored "<namespace id>/<accessor>" for an auth method, and an empty value for a secrets engine.
             namespace_id, _, accessor = (unfinished.get(mount_uuid) or b"").decode().partition("/")
             if accessor and (owner := view.of(namespace_id)):
                 delete_aliases_later(owner, accessor)
@@ -216,6 +228,7 @@ def _unfinished(ctx: RequestContext, record_count: int) -> Response:
 
 
 def _mount_path(ctx: RequestContext) -> str:
+    """Return the mount that a request names: "secret/" for `sys/mounts/secret`, and "auth/ldap/" for `sys/auth/ldap`."""
     route = ctx.request.path
     is_auth = route.startswith(METHODS)
     name = route.removeprefix(METHODS if is_auth else MOUNTS)
@@ -229,7 +242,7 @@ def _mount_path(ctx: RequestContext) -> str:
 
 
 async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engine]:
-    """Return the mount in the snapshot, if the client may have it at the request's path."""
+    """Return the mount in the snapshot and its engine; raise unless the client may have it at the request's path."""
     path = _mount_path(source)
     namespace = source.view.namespace
     mount = MountTable(source.view.area(AREA_MOUNTS)).at(path)
@@ -238,7 +251,9 @@ async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engi
     if mount.is_auth != is_auth_path(_mount_path(ctx)):
         raise InvalidRequest("either both paths are auth methods, or neither")
     _check_free(ctx.view, _mount_path(ctx))
-    is_move = is_copy(ctx) or has_changed(mount, ctx.view)  # Other policies will apply to its secrets.
+    # If the secrets get other paths than those by which today's policies know them, other policies will apply to them. So the
+    # client must be allowed to move the mount, both from its path in the snapshot and from any path that it has today.
+    is_move = is_copy(ctx) or has_changed(mount, ctx.view)
     if is_move:
         origins = {namespace.path + path}
         if current_path := _current_path(ctx, mount):
@@ -250,7 +265,8 @@ async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engi
     await ctx.view.load_engines([mount])
     engine = ctx.view.engines_of(mount).require(mount.engine_key)
     if mount.is_auth:
-        await ctx.view.load_engines(filter(None, [ctx.view.router.locate(IDENTITY_PATH).mount]))  # It judges aliases.
+        # Each alias will be authorized as a write to `identity/`, which needs that engine.
+        await ctx.view.load_engines(filter(None, [ctx.view.router.locate(IDENTITY_PATH).mount]))
         check_method(ctx, source.view, mount, engine, _mount_path(ctx))
     elif engine.calls_outside:
         raise InvalidRequest(f"a mount of type {mount.type} manages external accounts, and cannot be recovered")
@@ -271,7 +287,7 @@ def _current_path(ctx: RequestContext, mount: Mount) -> str:
     return "" if same is None else owner.namespace.path + same.path
 
 
-def _renewed(ctx: RequestContext, old: Mount, path: str) -> Mount:
+def _new_mount_like(ctx: RequestContext, old: Mount, path: str) -> Mount:
     new = new_mount(path, old.type, ctx.random, ctx.now_ns)
     accessor = old.accessor if old.is_auth else new.accessor
     return structs.replace(
@@ -300,18 +316,20 @@ def _contents(past: StateView, mount: Mount, engine: Engine) -> Iterator[_Sized]
     storage = past.mount_storage(mount.uuid)
     jobs = past.root.area(AREA_JOBS)
     for path in all_paths(storage, ""):
+        # The times of last use are left out, and so are the records of leases and revocable credentials.
         value = None if path.startswith((USE_TIMES, *engine.leased)) else storage.get(path)
         size_bytes = len(path.encode()) + len(value or b"") + RECORD_BYTES * (1 + path.count("/"))
         yield _Sized(None if value is None else _Record(path, value), size_bytes)
     for name in all_paths(jobs, mount.uuid):
         job = jobs.get(f"{mount.uuid}/{name}", Job)
-        # The original may still use its account. A write of the copy's configuration starts the schedule.
+        # A scheduled rotation of the root credential is left out, because the original mount may still log in with that
+        # account. The schedule starts again when the copy's configuration is written.
         is_copied = job and job.kind is JobKind.TASK and not job.name.startswith(ROOT_SCHEDULES)
         yield _Sized(job if is_copied else None, 4 * RECORD_BYTES)
 
 
 def _aliases(past: StateView, mount: Mount) -> Iterator[_Sized]:
-    """Yield the checksum of the aliases, and only then the aliases."""
+    """Yield the checksum of the aliases, and then the aliases, so that `_store` checks it before it stores any of them."""
     checksum = NO_ALIASES
     for each in aliases_at(past, mount):
         checksum = checksum_with(checksum, [each.alias])
@@ -329,14 +347,15 @@ def _begin(mount: Mount, step: MountContext) -> None:
     view = core_context(step).view
     _check_free(view, mount.path)
     if mount.is_auth:
-        disabled_method(view, mount)  # Another request may have recovered it, and must keep its aliases.
+        # This raises if another request has recovered the method meanwhile. Abandoning this copy would delete its aliases.
+        disabled_method(view, mount)
     # The value tells `_delete_abandoned` whose aliases to delete if this recovery does not finish.
     aliases = f"{view.namespace.id}/{mount.accessor}" if mount.is_auth else ""
     view.root.area(AREA_UNFINISHED_MOUNTS).put(mount.uuid, aliases.encode())
 
 
 def _store(mount: Mount, piece: _Piece, step: MountContext) -> None:
-    view = _unless_abandoned(mount, step)
+    view = _view_unless_abandoned(mount, step)
     storage = view.mount_storage(mount.uuid)
     for item in piece:
         if isinstance(item, Job):
@@ -351,16 +370,19 @@ def _store(mount: Mount, piece: _Piece, step: MountContext) -> None:
 
 def _enable(copy: _Copy, engine: Engine, past: StateView, old: Mount, step: MountContext) -> Response:
     mount = copy.mount
-    view = _unless_abandoned(copy.mount, step)
+    view = _view_unless_abandoned(copy.mount, step)
+    # The checks are repeated, because other requests have run since the recovery began.
     _check_free(view, mount.path)
     if mount.is_auth:
         check_method(core_context(step), past, old, engine, mount.path)
-        Identities.of(view).disabled_methods.put(mount.accessor, None)
+        Identities.of(view).disabled_methods.put(mount.accessor, None)  # It no longer counts as disabled.
     view.root.area(AREA_UNFINISHED_MOUNTS).delete(mount.uuid)
     MountTable(view.area(AREA_MOUNTS)).put(mount)
     index_mount(view, mount)
-    KeyTable(view).bind_grants(mount.path, mount.uuid)
-    clear_path(view, mount.path)
+    KeyTable(view).bind_grants(
+        mount.path, mount.uuid
+    )  # It may use the external keys that wait for a mount at this path.
+    clear_path(view, mount.path)  # This ends grants that name only the path, and were meant for an earlier mount.
     warnings = [METHOD_SET_BACK if mount.is_auth else SET_BACK]
     if restore_approvals(Recovered(past, old), Recovered(view, mount)):
         warnings.append(RESTORED)
@@ -371,7 +393,7 @@ def _enable(copy: _Copy, engine: Engine, past: StateView, old: Mount, step: Moun
     return Response({"records": copy.record_count, "status": "recovered"}, warnings=warnings)
 
 
-def _unless_abandoned(mount: Mount, step: MountContext) -> StateView:
+def _view_unless_abandoned(mount: Mount, step: MountContext) -> StateView:
     view = core_context(step).view
     if not view.root.area(AREA_UNFINISHED_MOUNTS).exists(mount.uuid):
         raise InvalidRequest(NOT_LOADED)

@@ -67,9 +67,8 @@ async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
                 await _catch_up(ctx)
             ctx = PageContext(listener, request)  # This reads the cookies again, with the newer keys.
         response = await _page_or_failure(ctx)
-        shows_first_path = path == ROOT and bool(
-            ctx.path
-        )  # /ui/ stands in for the login page, or for one of the setup.
+        # /ui/ may show the login page, or a page of the setup.
+        shows_first_path = path == ROOT and bool(ctx.path)
         if shows_first_path and response.status_code in (429, 503):
             # Load balancers expect 200 from /ui/ (see `_first_path`). The page still explains the failure.
             response.status_code = 200

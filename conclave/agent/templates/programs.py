@@ -163,9 +163,8 @@ class Child(Worker):
             is_left_alone = self._program and self._settings.restarts == "never"
             if self._offered == self._applied or is_left_alone:
                 return NEVER
-            if (
-                self._program
-            ):  # A restart waits until `SETTLE_SECONDS` after the first change. The first start does not.
+            # A restart waits until `SETTLE_SECONDS` after the first change. The first start does not wait.
+            if self._program:
                 self._restart_at = min(self._restart_at, time.time() + SETTLE_SECONDS)
                 if time.time() < self._restart_at:
                     return self._restart_at

@@ -50,9 +50,8 @@ class Grouping(Enum):
 
     NONE = "none"  # a request
     CREATED = "created"  # a request that returned a credential
-    READS = (
-        "reads"  # a path's successful reads, or its successful writes; those with a kv version apart from the others
-    )
+    # A path's successful reads, or its successful writes. Those with a kv version have their own row.
+    READS = "reads"
     REQUESTS = "requests"  # the served requests with the same entity, policies, operation and path
     PEOPLE = "people"  # the requests of one login of an entity
     SUMMARY = "summary"  # the requests with the same client, operation, path, outcome and detail
@@ -109,9 +108,8 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     name: str = ""  # of the login; a child token has none
     display_name: str = ""
     policies: tuple[str, ...] = ()
-    token_namespace_id: str = (
-        ""  # of the last policy that granted the request; "" for the root namespace, or without one
-    )
+    # The namespace of the last policy that granted the request; "" for the root namespace, or without such a policy.
+    token_namespace_id: str = ""
     mount_type: str = ""
     remote_address: str = ""
     version: int = 0  # of a kv secret; in a group, the highest
@@ -164,9 +162,8 @@ class Found(Struct):
     rows: list[Row] = []
     incomplete: list[str] = []
     first_ns: int = 0  # the time of the log's oldest record, whether it fits the query or not; 0 without records
-    enabled_ns: int = (
-        0  # `first_ns` if that record is the test of a new device, so that the log has its start; otherwise 0
-    )
+    # `first_ns` if the oldest record is the test of a new device, so that no earlier record is missing; otherwise 0.
+    enabled_ns: int = 0
     last_ns: int = 0  # the time of the newest record
     is_known: bool = False  # a request with the query's path was served, whoever sent it and whenever
     is_folder: bool = False  # a request had a path below the query's path

@@ -163,7 +163,7 @@ async def _folder_change(api: Api, app: Application, values: Mapping[str, str], 
         if row["path"] != folder and row["path"].endswith("/"):
             removal = f"conclave access remove{options} {app.login} {quote(row['path'])}"
             notes.append(f"It keeps its grant to {permission(row)}. To end that, run: {removal}")
-    # The hints suggest a grant for the secret that has the folder's name, so they are left out if that grant exists.
+    # A hint may suggest a grant for the secret that has the folder's name. So there is no hint if that grant exists.
     if all(row["path"] != folder.removesuffix("/") for row in held):
         notes += await hints_on(api, app, folder, engine, options)
     return Change(steps, notes)

@@ -331,7 +331,7 @@ class Identities:
 
         While case mattered, a login as `Kate` may have created an entity that `is_empty`. That entity must not hide the one
         of `kate`, which has the user's policies. So the result is the first spelling whose entity is not empty: this name's
-        own alias, then the others by age. If all are empty, it is the oldest.
+        own alias, then the others by age. If all are empty, it is the oldest. A name without an alias stays as it is.
         """
         oldest_first = self.names.in_any_case(mount_accessor, name)
         if len(oldest_first) <= 1:

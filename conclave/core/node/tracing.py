@@ -110,9 +110,8 @@ class Tracing(Observer):
 
         def ended(outcome: T) -> None:
             self._open.pop(span.request_id, None)
-            if isinstance(
-                outcome, Reply
-            ):  # Instead of a response, the leader tells that it did not happen, or is unknown.
+            # A `Reply` replaces the response. It says that nothing has happened, or that the outcome is unknown.
+            if isinstance(outcome, Reply):
                 span.describe({"conclave.result": outcome.name.lower()})
             _end(span, outcome if isinstance(outcome, RequestError) else None)
             if log.isEnabledFor(logging.DEBUG):

@@ -4,8 +4,8 @@ A login's *alias* selects its entity. By default, the alias is the value of the 
 
 The name that a user types must find exactly one entry. If the search compares that name with `userattr`, this proves that the
 value is unique. But suppose that it compares the name with `mail`, and `userattr` is `cn`. Two people with the `cn` "Kim Lee"
-can then both log in, and get the same alias. `method.py` prevents that with `username_as_alias`, which makes the typed name
-the alias.
+can then both log in, and get the same alias. `username_as_alias` prevents that, because it makes the typed name the alias.
+`method.py` turns it on for a write that would create this risk, unless the write sets that field.
 """
 
 from typing import Final

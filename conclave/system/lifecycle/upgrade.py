@@ -170,9 +170,8 @@ class _Timer:
             log.info("the trial period of the upgrade begins; see `conclave operator upgrade status`")
             return Trial(trial.cluster_version, protocol=PROTOCOL, renewed_ns=now_ns)
         seconds = min(self._node.store.monotonic_seconds() - self._counted_at, UNRENEWED_SECONDS_MAX)
-        if (
-            seconds < RENEWAL_SECONDS and self._inherited_ns is None
-        ):  # A new leader renews at once, and then each minute.
+        # A new leader renews at once, and then each minute.
+        if seconds < RENEWAL_SECONDS and self._inherited_ns is None:
             return trial
         return structs.replace(trial, elapsed_seconds=trial.elapsed_seconds + seconds, renewed_ns=now_ns)
 

@@ -280,8 +280,8 @@ async def rotate(ctx: MountContext, authority: str, kind: str) -> None:
     """Return when a new CRL of this kind is published that covers all revocations so far."""
     store = CrlStore(ctx.storage, authority)
     at_start = store.state()
-    # A build is dropped if the state has changed meanwhile. It is then repeated, unless another build has published such a
-    # CRL.
+    # A build is dropped if another build or a `refresh` has changed the state meanwhile. It is then repeated, unless that
+    # other build has published such a CRL.
     while (issuer := _signer(ctx, authority)) is not None:
         publish = await _Build(ctx, issuer, kind).cooperatively(ctx)
         await ctx.atomically(publish)

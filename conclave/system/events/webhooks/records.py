@@ -52,7 +52,7 @@ class Writer(Struct, frozen=True, array_like=True):
     policies: list[str]
     entity_id: str
     display_name: str
-    holding: Holding | None = None  # which grants the token has, besides those of its entity
+    holding: Holding | None = None  # how the token's grants differ from those of its entity
 
 
 class Webhook(Struct, frozen=True, array_like=True):

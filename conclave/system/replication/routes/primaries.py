@@ -264,9 +264,8 @@ class PrimaryOperations:
 
     def _begin_demotion(self, ctx: RequestContext) -> None:
         role = read_role(ctx.view)
-        if not (
-            role.is_demoting or role.last_segment
-        ):  # Otherwise the request is a repeat: the demotion runs, or is done.
+        # A repeated request changes nothing: the demotion already runs, or is done.
+        if not (role.is_demoting or role.last_segment):
             self._require_writer(_require_primary(ctx).archive)
             self.vault.propose_audit_checkpoints()
             # The settings are written again unchanged, because a secondary whose leader ran release 0.3.0 may have skipped a

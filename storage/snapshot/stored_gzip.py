@@ -17,9 +17,8 @@ from conclave.storage.errors import Corrupt
 HEADER: Final = bytes.fromhex("1f8b0800000000000403")
 """The header: deflate, no name, no time, fastest compression, Unix."""
 BLOCK_BYTES_MAX: Final = 0xFFFF
-_BLOCK: Final = struct.Struct(
-    "<BHH"
-)  # a block's head: `_MORE` or `_LAST`, its size, and the size with all bits inverted
+_BLOCK: Final = struct.Struct("<BHH")
+"""A block's head: `_MORE` or `_LAST`, its size, and the size with all bits inverted."""
 _TRAILER: Final = struct.Struct("<II")  # the content's CRC-32, and the lowest 32 bits of its size
 _MORE = 0
 _LAST = 1

@@ -19,7 +19,7 @@ MOUNTS_MAX: Final = 64
 
 
 def advise_of_namesakes(ctx: RequestContext, entity: Entity, *, is_new: bool) -> None:
-    """Warn after a write to an entity without aliases, if that entity is new or disabled.
+    """Warn after a write to an entity without aliases, if that entity is new or disabled. A write by id gets no warning.
 
     One warning says that disabling it blocks no login. The others name each login that has the entity's name.
     """

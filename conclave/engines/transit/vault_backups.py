@@ -5,7 +5,8 @@ servers number the newer types differently. A snapshot has the same two parts as
 
 Vault calls the record of a key its *policy*; that has nothing to do with the policies of tokens. *Convergent* encryption
 gives equal plaintexts the same ciphertext. Vault has had three *schemes* for it, each called a `convergent_version`. Conclave
-encrypts with the third, decrypts the second, and rejects keys with the first.
+encrypts with the third, and decrypts the second. It rejects a key if any version has the first scheme, or if the latest
+version has the second.
 
 Source: backups measured with Vault 2.0.1 and OpenBao 2.7.2.
 """

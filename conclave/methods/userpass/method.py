@@ -234,11 +234,11 @@ class Userpass(Engine):
     def _reset(self, ctx: MountContext, username: str, user: User, new: _NewPassword, *, keeps_tokens: bool) -> User:
         """Return a user with a new password.
 
-        If somebody else changes a user's password, the old one may have been stolen. So this revokes the user's tokens.
+        If somebody else changes a user's password, the old one may have been stolen. So this revokes the user's tokens,
+        unless `keeps_tokens` is set.
         """
-        if (
-            new.same_as == user.password_hash
-        ):  # The password is the same, and no other request has changed it meanwhile.
+        # This holds if the password is the same, and no other request has changed it meanwhile.
+        if new.same_as == user.password_hash:
             return user
         if not (keeps_tokens or self._is_own(ctx, username)):
             ctx.revoke_logins("username", username)

@@ -39,9 +39,8 @@ def import_root_schedule(ctx: ImportContext, root: RootCredential, config: Recor
     except RequestError as error:
         remedy = "correct that; then write rotation_period, or rotation_schedule and rotation_window"
         ctx.note(root.path, f"it is imported without its schedule: {error}", remedy)
-    ctx.unschedule(
-        root.schedule_task
-    )  # `save` may have planned a rotation, but the source may still use the credential.
+    # `save` may have planned a rotation, but the source may still use the credential.
+    ctx.unschedule(root.schedule_task)
     if root.is_scheduled(ctx):
         text = "its rotation schedule waits, because a rotation by either server locks the other one out"
         ctx.note(root.path, text, "stop the old server; then write disable_automated_rotation=false to start it")

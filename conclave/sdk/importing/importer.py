@@ -14,8 +14,8 @@ out.
 
 An importer is ordinary code that runs in a thread, on a copy of the state. It may take long, but must not hold all its
 records in memory, and never contacts an external system. Its tasks and leases start when the whole import is committed.
-The source's times are those of the wall clock, but expiry uses the cluster's time; convert them with `ctx.from_wall`. Never
-put a secret into the report.
+The source's times are those of the wall clock, but expiry uses the cluster's time. So convert an expiry with
+`ctx.from_wall`. Never put a secret into the report.
 
 A restriction that Conclave lacks never vanishes silently: leave the object out (`Unsupported`), or import a form that grants
 less, and say so (`ImportContext.note`).

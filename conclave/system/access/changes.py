@@ -183,7 +183,7 @@ class Near:
         """Return two reaches for a rule's path: one for all routes to its objects, and one for its whole mount.
 
         For "kv/data/app/db", these are "kv/+/app/db" and "kv*". Only kv's routes have an object's name in a fixed place.
-        With any other engine, both reaches are the whole mount.
+        In version 1 of kv, the first reach is the path itself. With any other engine, both reaches are the whole mount.
         """
         is_short = len(path) <= CHARACTERS_MAX and path.count("/") < SEGMENTS_MAX
         location = located(self._reader.view, path)[1] if is_short else None

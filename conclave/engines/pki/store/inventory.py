@@ -6,7 +6,7 @@
     revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
 
 The encrypted tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
-covers, and *tidy*, the job that removes expired records, visits only those. The certificates of one second share a
+covers, and *tidy*, the job that cleans up, visits only the expired records. The certificates of one second share a
 directory, so a flush writes few pages.
 
 The first kind of record is *dated*: its path is sorted by both serial number and expiry. Others, such as imported

@@ -110,9 +110,8 @@ class Status(Struct):
             written: a copy of `self.written` from the survey's start. The survey replaces these periods, but segments that
                 were stored while it ran stay on offer.
         """
-        if (
-            not periods
-        ):  # All is lost. Remember the first promised time, which the next reset stores as the start of its gap.
+        if not periods:
+            # All is lost. Remember the first promised time, which the next reset stores as the start of its gap.
             lost_since_ns = self.first_promised_ns or lost_since_ns
         elif self.settings.is_append_only:
             # The bucket's lifecycle rule deletes old objects, and a base before its segments. Those are no sign of a loss.

@@ -91,11 +91,10 @@ BUDGET: Final = Budget()
 
 
 class _Sizes[K](dict[K, int]):
-    """The size of each entry in bytes. It is a subclass only so that the garbage collector always tracks it.
+    """The size of each entry in bytes.
 
-    `gc.freeze` (`telemetry/memory.py`) exempts the tracked objects from later collections. The collector can stop tracking a
-    plain dictionary at a collection, and track it again later. Such a dictionary is never frozen, so each collection would
-    examine all its keys.
+    The garbage collector must always track this table, because `gc.freeze` (`telemetry/memory.py`) exempts only tracked
+    objects from later collections. If the table were not frozen, each collection would examine all its keys.
     """
 
     __slots__ = ()

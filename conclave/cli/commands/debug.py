@@ -4,7 +4,8 @@ The data contains no secrets: settings are sanitized, metrics contain no paths, 
 kept. Data that the token may not read is left out, and listed in `index.json`.
 
 A *target* is one kind of data that `-target` selects, such as `host`. Each target becomes one file of the *bundle*, the
-archive or directory that the command writes. Its file lists *samples*: the responses to its requests, each with its time.
+archive or directory that the command writes. The file of `log` has the server's log lines. The other files list *samples*:
+the responses to the target's requests, each with its time.
 """
 
 import io

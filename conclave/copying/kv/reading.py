@@ -196,7 +196,7 @@ def read_newest(remote: Remote, folder: Folder, path: str) -> Secret | None:
     found = remote.read(folder.api_path("data", path), _Newest, with_deleted=True)
     if found is None:
         return None
-    # The response has null as the data of a deleted or destroyed version. For any other version, null is its real data.
+    # The response has null as the data of a deleted or destroyed version. In any other version, a null is the real data.
     absent = NO_DATA if found.metadata.destroyed or found.metadata.deletion_time else b"null"
     return Secret(path, versions=[replace(found.metadata, data=found.data or absent)])
 

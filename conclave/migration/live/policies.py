@@ -49,9 +49,8 @@ def copy_policies(copier: Copier, namespace: str) -> set[str] | None:
             missing.add(name)
             outcome.note("Entities and groups that name it lack its denials, too.", "Write it before clients log in.")
         copier.record(outcome, kind.name)
-    return (
-        missing if listed else None
-    )  # Every namespace has built-in policies, so an empty list means that listing failed.
+    # Every namespace has built-in policies, so an empty list means that the listing has failed.
+    return missing if listed else None
 
 
 def _prepare(new_ids: set[str], policy: Fields, outcome: Outcome) -> None:

@@ -23,8 +23,8 @@ one process may have little room left."""
 UNLIMITED_WORKERS_MAX: Final = 8
 """The default without a CPU limit. Such a node often shares a large machine, and each idle worker takes memory."""
 PREPARING_CORES_MIN: Final = 3
-"""With fewer cores, workers relay writes instead of preparing them. A prepared write relieves the main process, but takes
-about a third more processor time in all."""
+"""With fewer cores, workers relay writes instead of preparing them, unless `workers` is a number. A prepared write relieves
+the main process, but takes about a third more processor time in all."""
 CACHE_SHARE: Final = 8
 """By default, the caches of a node get its memory divided by this number. The state needs room in the page cache."""
 DEFAULT_CACHE_BYTES_MIN: Final = 16 << 20

@@ -35,7 +35,7 @@ DEPTH_MAX: Final = 64
 CLIENT_TOKENS_MAX: Final = 12_000
 """The `tokens_max` for text that a client sends. Parsing this many tokens takes about 30 ms."""
 _RULE_TOKENS: Final = 4
-"""What a policy's rule with only a path and capabilities counts towards `tokens_max`, because one match reads all of it."""
+"""One match reads a policy's rule with only a path and capabilities. It counts as this many tokens; more with a long list."""
 
 type Value = str | int | float | bool | list[Value] | Object | None
 

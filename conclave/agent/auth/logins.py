@@ -108,9 +108,8 @@ class Login:
                 )
             ):
                 self.credential = Credential(path, is_removed=removes, follows_links=follows)
-                default_seconds = (
-                    0.5 if removes else 60.0
-                )  # A file that must be removed stays on the disk only briefly.
+                # A file that must be removed should stay on the disk only briefly.
+                default_seconds = 0.5 if removes else 60.0
                 self.period_seconds = given.period_seconds or default_seconds
             case config.Kubernetes(token_path=path) | config.TokenFile(token_file_path=path):
                 self.credential = Credential(path)

@@ -173,9 +173,8 @@ class Cache(Worker):
 
     def _renew(self, entry: Entry) -> None:
         old = entry.lease
-        lease = renewed(
-            entry.lease, self._upstream
-        )  # None if the renewal has failed for good, or is no longer possible
+        # The result is None if the renewal has failed for good, or is no longer possible.
+        lease = renewed(entry.lease, self._upstream)
         with self._lock:
             if self._entries.get(entry.key) is not entry:  # It was evicted or replaced during the call.
                 return

@@ -1,7 +1,7 @@
 """Sorts the lines of one audit file into segments of consecutive authentic records, and faults. `verdict.py` judges them.
 
 Each record ends with the field `chain`, whose MAC also covers the previous record's MAC. `core/audit/chain/links.py` parses
-the field into a `Link`, and defines these terms:
+the field into a `Link`. The terms:
 
 * A *run* is an uninterrupted series of one node's records under one key. Its records are numbered from 1.
 * A *checkpoint* is the number and the MAC of a run's last confirmed record, which the cluster has stored.

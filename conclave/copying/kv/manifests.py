@@ -192,7 +192,7 @@ class Manifests:
             return text
 
     def _field(self, node: _Node, key: str) -> _Node:
-        # A merge key (<<) cannot override a key that is written out. So only a missing key needs the checks of `_mapping`.
+        # A merge key (<<) cannot override a key that is written out. So `_mapping` rejects it only if `key` is missing.
         if isinstance(node.value, dict) and key in node.value and not node.problem:
             found: _Node = node.value[key]
             return found

@@ -90,7 +90,7 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
         return self.id.rpartition("/")[0]
 
     def end_ns(self, view: StateView) -> int:
-        """Return when it stops being valid: `expires_ns`, when it is revoked, minus the clock's steps. 0 means never."""
+        """Return when it stops being valid; 0 means never. The clock's steps make that earlier than its revocation."""
         return after_steps(view, self.expires_ns, self.granted_ns)
 
     def is_secret(self, until_ns: int) -> bool:

@@ -124,9 +124,8 @@ class Reads(Reader):
 
     @override
     def _confirm(self, reads: list[Read]) -> None:
-        if (
-            self._node.is_stopping
-        ):  # A new task would be cancelled before it starts, and the reads would get no response.
+        if self._node.is_stopping:
+            # A new task would be cancelled before it starts, and the reads would get no response.
             asyncio.get_running_loop().call_soon(_reject, reads, [], partial(Unavailable, STOPPING))
         else:
             self._unconfirmed += reads

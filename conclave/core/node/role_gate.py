@@ -14,12 +14,12 @@ such as its seal, and are not replicated (`core/state/local_records.py`).
 The state machine `Standing` decides what else waits; read `core/standing.py` first. This module gives it the events, and acts
 on its state. `system/backup/archiving/` reads the archive, and reports the results here. The words:
 
-    check    a search of the archive for a claim, when a node becomes active and after each stall
-    stall    a time in which the event loop stood still; a timer that ticks too late reveals it
-    doubt    the state of a primary from a start or a long stall until it has read its archive
-    ordinary an election shortly after the cluster had a leader without doubt; it raises no doubt
-    look     the first reading of the archives after a start, because the node's disk may be an old copy
-    loss     the stored finding that this cluster lacks writes, or may lack them (`core/state/loss.py`)
+    check       a search of the archive for a claim, when a node becomes active and after each stall
+    stall       a time in which the event loop stood still; a timer that ticks too late reveals it
+    doubt       the state of a primary from a start or a long stall until it has read its archive
+    ordinary    an election shortly after the cluster had a leader without doubt; it raises no doubt
+    look        the first reading of the archives after a start, because the node's disk may be an old copy
+    loss        the stored finding that this cluster lacks writes, or may lack them (`core/state/loss.py`)
 """
 
 import asyncio

@@ -56,7 +56,10 @@ def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tupl
 
 
 class _Routes(Struct):
-    """A request, and one of its other routes. In the methods, `there` has the rules at that route, the deciding one first.
+    """A request, and one of its other routes.
+
+    `rule_with_say` gets all rules at that route as `there`, the deciding one first. In the other methods, `there` lacks the
+    rules that `rule_with_say` has already passed.
 
     Attributes:
         target: the request at its own route.

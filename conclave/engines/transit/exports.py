@@ -3,7 +3,7 @@
 Secret material leaves only if its key is exportable. Public keys and certificates can always be exported.
 
 In this file, `kind` is the part of a key that the client asks for, such as "hmac-key". `key.kind` is the key's type, such as
-RSA. For the type `EXTERNAL`, another system holds the private key, so only a public key can be exported.
+RSA. For the type `EXTERNAL`, another system holds the private key, so that part cannot be exported.
 """
 
 from collections.abc import Callable

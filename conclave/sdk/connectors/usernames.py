@@ -76,8 +76,6 @@ def check_template(template: str, functions: Mapping[str, Callable[..., Any]] | 
 
 
 def _time_and_randomness(now_ns: int, random: Callable[[int], bytes]) -> dict[str, Callable[..., Any]]:
-    """Return the functions that depend on time and randomness."""
-
     def random_letters(length: int) -> str:
         if not 0 <= length <= RANDOM_CHARACTERS_MAX:
             raise ValueError(f"length must be between 0 and {RANDOM_CHARACTERS_MAX}")

@@ -103,7 +103,7 @@ def token_hash(request: Request) -> str:
 
 
 def _counted_as(view: StateView, token: TokenRecord) -> str:
-    """Return the entity or token against whose limit of held requests a request counts; "" if the token has no name.
+    """Return the entity or token against whose limit of held requests a request counts; "" if that token has no name.
 
     A client must not get a new limit by creating a child token. So a token without an entity counts as its oldest ancestor
     below a root token, or as the first entity that has led to the creation of that ancestor.

@@ -3,6 +3,7 @@
 Each node writes only its own audit log. So the node with the client's request sends the query to every other member. Each
 searches the files of its audit devices in a child process, and the results are combined here. Whatever may be missing from
 the result, such as the log of a sealed member, becomes a sentence in `Found.incomplete`.
+
 A message names no file: each member takes the devices from its own state. The barrier encrypts both directions, so a
 sealed member can neither ask nor respond.
 """
@@ -48,7 +49,7 @@ SETUP_NS_MAX: Final = 3600 * NANOSECONDS
 """A log that begins this soon after its cluster or its device counts as whole: a node logs only when it has clients."""
 NOT_PERMITTED: Final = "The audit log was not searched: that needs sudo on sys/audit-search, in the root namespace."
 _GRACE_SECONDS: Final = 3.0
-"""A node waits this much longer than the time limit for its child process, and twice as much longer for another member."""
+"""Beyond the time limit, a node waits this long for its child process, and twice as long for another member."""
 _SILENT_SECONDS_MAX: Final = 5.0
 """A member that was not heard from for longer is not asked."""
 _LOCATION: Final = hashlib.sha256(SEARCH_PREFIX).digest()

@@ -89,6 +89,7 @@ async def _has_working_primary(vault: Vault, archive: Archive, settings: Archive
     """Tell whether a DR primary still writes to the archive.
 
     It waits for the primary's next segment. If that would take too long for a request, it judges by the age of the last one.
+    Here, `head` is the result of `Archive.newest`, which need not have the highest number.
     """
     # Segments of release 0.3.0 have no `stored_generation`, and get the longer heartbeat.
     heartbeat_seconds = PRIMARY_HEARTBEAT_SECONDS if head.stored_generation else HEARTBEAT_SECONDS

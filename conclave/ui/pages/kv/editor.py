@@ -87,9 +87,8 @@ async def edit_as_json(ctx: PageContext, name: str) -> Response:
         current = await editor.secret.read()
     else:
         current = await _current(editor.secret)
-    if (
-        editor.mode == "closed"
-    ):  # The secret has too many keys for rows, so the form had no content. The edit begins now.
+    if editor.mode == "closed":
+        # The secret has too many keys for rows, so the form had no content. The edit begins now.
         editor = Editor.opened(editor.store, editor.secret, current)
     if editor.secret and _has_conflict(editor, editor.secret, current):
         return await _conflict(editor, editor.secret, current)

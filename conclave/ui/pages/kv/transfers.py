@@ -245,8 +245,8 @@ def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: lis
         is_move=job.verb == "move",
         is_recursive=is_folder(source.name),
         is_current_only=job.is_current_only,
-        overwrites=job.overwrites
-        or job.is_preview,  # A preview shows a different secret as a conflict, not as a failure.
+        # A preview shows a different secret as a conflict, not as a failure.
+        overwrites=job.overwrites or job.is_preview,
     )
     if job.is_preview or job.overwrites:
         planned = list(transfer(is_dry_run=True).run(paths))

@@ -67,9 +67,8 @@ class FakeReplica:
         self.is_overloaded = False
         self.has_quorum = True
         self.index = 0
-        self.log: list[tuple[int, int, bytes]] | None = (
-            None  # Set it to a list to get index, term and data of each commit.
-        )
+        # Set it to a list to get the index, term and data of each committed entry.
+        self.log: list[tuple[int, int, bytes]] | None = None
         # A held entry is first in `_entries`, where an open one can still get more writes. Reading `waiting` moves it on to
         # `_waiting`.
         self._entries = EntryQueue()

@@ -49,9 +49,8 @@ class PreparedWrite(Struct, array_like=True, gc=False):
     encryptions: int  # how many it has made; they count towards the limit of the barrier's key
     login: tuple[str, str] | None  # the mount's accessor and the user's name, if failed logins lock that name
     borrowed: list[tuple[str, str, bytes]]  # the mount's id, name and version of each copied resource
-    plugin: (
-        tuple[bool, str, str] | None
-    )  # whether it is an auth method, its key and its version; None for a built-in engine
+    # Whether the plugin is an auth method, its key and its version; None for a built-in engine.
+    plugin: tuple[bool, str, str] | None
     tokens: list[tuple[str, ...]]  # labels of created tokens, for the metrics
     records: RecordPair | None  # None if the request is not audited
     lease_counts: list[CountChange] = []  # for the lease-count quotas, which the leader checks

@@ -395,7 +395,7 @@ def _named_grants(ctx: RequestContext, creation: _Creation) -> tuple[str, ...]:
         return ()
     # A grant of which only the approval applies to the client permits nothing, and so cannot be passed on.
     held = {name for name, granted in acl.grants.held.items() if granted.adding.rules}
-    wanted = set(with_default(creation.body.policies, no_default=True))  # This only normalizes the names.
+    wanted = set(with_default(creation.body.policies, no_default=True))  # normalized, without adding `default`
     return tuple(sorted(wanted.intersection(held).difference(creation.creator.policies)))
 
 

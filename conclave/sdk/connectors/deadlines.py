@@ -19,7 +19,8 @@ from msgspec import Struct
 DEFAULT_SECONDS: Final = 8.0
 """The limit of a call that belongs to no request or job."""
 MARGIN_SECONDS: Final = 2.0
-"""Calls end this long before their request, so that the client gets the cause. A short request has a fifth of its time."""
+"""Calls end this long before their request, so that the client gets the cause. The margin is at most a fifth of the
+request's time."""
 
 
 class Clock:

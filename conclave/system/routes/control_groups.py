@@ -157,7 +157,7 @@ async def _list(ctx: RequestContext, page: Page, listed: Iterable[str], find: Fi
     found = []
     wanted = sorted(each for each in listed if each > page.after)
     async for review in cooperatively(reviews(ctx, wanted, find), LISTED_AT_ONCE):
-        if review is None:  # The client may not see this request.
+        if review is None:  # The request is gone, or the client's lists do not show it.
             continue
         token = review.held.token
         found.append((token.created_ns, token.accessor, review.summary()))

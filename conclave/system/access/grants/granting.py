@@ -272,9 +272,8 @@ class Giving:
 
             Exception: the rule for secret/data/db in the policy ops demands an approval at secret/data/db for [kate.]
         """
-        exceptions: dict[
-            str, str
-        ] = {}  # by the words for a rule and its effect: the first and widest path where it applies
+        # By the words for a rule and its effect: the first and widest path where it applies.
+        exceptions: dict[str, str] = {}
         warnings: set[str] = set()
         async for rule, pattern in case.comparison.steps(await preview.places(case, policy.all_rules)):
             for operation, path in preview.requests_at(rule, pattern):

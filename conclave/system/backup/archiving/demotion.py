@@ -93,12 +93,12 @@ class Demoter:
         elif self._has_found_claim:
             await self._demote(last_segment=0)
         # If the writer has already met the claim, the archive is not read again, because the bucket may be gone by now.
-        elif self.writer.status.pause == TAKEN_OVER or await self._check_for_claim():
+        elif self.writer.status.pause == TAKEN_OVER or await self._is_superseded():
             log.warning("another cluster has claimed the archive; demoting this one")
             self._has_found_claim = True
             await self._demote(last_segment=0)
 
-    async def _check_for_claim(self) -> bool:
+    async def _is_superseded(self) -> bool:
         """Return whether another cluster has claimed the archive. If none has, confirm this primary, or raise a doubt."""
         gate = self._vault.role_gate
         writer = self.writer

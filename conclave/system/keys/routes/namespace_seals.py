@@ -80,8 +80,8 @@ class NamespaceSealOperations:
         namespace, seal = _sealable(ctx, name)
         entered = self.namespace_keys.progress
         # After a full rotation of the cluster's keys, the namespace is due for a new key, too (`system/keys/namespaces.py`).
-        # That needs the seal's public key, which only an unsealing adds. It is missing if an older release has unsealed the
-        # namespace. So shares are accepted then, although the namespace is not sealed.
+        # That needs the seal's public key. A seal from an older release lacks it, and gets it only from the shares. If that
+        # release has also unsealed the namespace, shares are therefore accepted although the namespace is not sealed.
         awaits_public_key = not seal.public_key and seal.term < ctx.view.barrier.keyring.full_term
         if body.reset:
             entered.pop(namespace.id, None)

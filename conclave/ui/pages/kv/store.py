@@ -205,8 +205,8 @@ class Secret:
 
     A *use* is a read that the reports of unused secrets count; a masked read is none.
 
-    `may` starts with the rights that the token's capabilities promise. A read that is denied anyway, as when it needs an
-    approval, clears its right in `may`.
+    `may` starts with the rights that the token's capabilities promise. If a path is denied anyway, as when it needs an
+    approval, `look`, `outline` and `metadata` clear its right in `may`.
     """
 
     def __init__(self, store: Store, name: str, permissions: Permissions) -> None:

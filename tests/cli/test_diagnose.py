@@ -104,6 +104,18 @@ def test_a_mistake_is_named_and_sets_the_exit_code(node: Node, more: str, code: 
 
 
 @pytest.mark.parametrize(
+    ("host", "port", "warns"), [("other.example", 443, True), ("other.example", 8200, False), ("127.0.0.1", 443, False)]
+)
+def test_an_api_addr_without_a_port_names_the_listener_on_443(node: Node, host: str, port: int, *, warns: bool) -> None:
+    node.address = f"127.0.0.1:{port}"
+    without_sockets = ("-skip=create listeners", "-skip=health")  # The port is not this test's own.
+
+    run = node.diagnose(*without_sockets, more=f'api_addr = "https://{host}"')
+
+    assert (run.code, f"not valid for {host}" in run.out) == (2 if warns else 0, warns), run.out
+
+
+@pytest.mark.parametrize(
     ("days", "code", "text"),
     [((-9, -1), 1, "has expired"), ((-9, 9), 2, "expires soon"), ((1, 99), 1, "not valid before")],
 )

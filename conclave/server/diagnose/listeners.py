@@ -30,6 +30,7 @@ from conclave.server.sockets import listener_settings, managed_file, node_addres
 from conclave.system.lifecycle.tls.files import read as read_managed
 from conclave.system.lifecycle.tls.issuing import is_temporary
 
+_HTTPS_PORT: Final = 443
 _IF_RUNNING: Final = "If the server is running, use -skip=listener."
 
 
@@ -85,12 +86,13 @@ def tls(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the certificates and keys of each TCP listener."""
     listeners = [each for each in listener_settings(config) if each.unix is None]
     api = urlsplit(config.api_addr)
+    api_port = _HTTPS_PORT if api.port is None else api.port
     for settings in listeners:
         if settings.tls is None:
             yield Result(name, Status.WARN, f"{settings.name}: TLS is disabled", "Tokens and secrets travel in clear.")
             continue
         # Only the listener behind api_addr needs a certificate for that address's host.
-        is_advertised = api.scheme == "https" and api.port == split(settings.address)[1]
+        is_advertised = api.scheme == "https" and api_port == split(settings.address)[1]
         try:
             check = _managed_findings if Path(settings.tls.cert_file) == managed_file(config) else _findings
             findings = list(check(settings.tls, api.hostname if is_advertised else None))

@@ -69,6 +69,7 @@ async def checked(
     takes_over: bool,
     is_forced: bool,
     keeps_bases: bool,
+    is_retain_implied: bool,
     may_begin_again: bool,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
@@ -78,6 +79,7 @@ async def checked(
         takes_over: whether this cluster is to replace another one as the archive's writer (`claims.py`).
         is_forced: whether it does so even if a primary is still working there.
         keeps_bases: whether `retain` grows to the number of bases in the place, and in a take-over to its last retention.
+        is_retain_implied: whether the client has omitted `retain`. In a new place, that has the effect of `keeps_bases`.
         may_begin_again: whether a place that lacks the newest backups counts as a new one, which gives those backups up.
         try_place: `Trial.run` in `trial.py`; it returns whether the place honours conditional writes.
 
@@ -85,6 +87,9 @@ async def checked(
         InvalidRequest, StorageError: the place cannot be used.
     """
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
+    # `settings.url` still names the previous place, or is empty. URLs are compared because a path has several spellings.
+    if is_retain_implied and settings.url != archive.store.url():
+        keeps_bases = True
     # These are the settings with this cluster as the owner, or None if it may only read the archive.
     writable = await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced)
     if writable:

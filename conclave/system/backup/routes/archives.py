@@ -285,6 +285,7 @@ class ArchiveOperations:
             takes_over=body.take_over,
             is_forced=body.force,
             keeps_bases=_keeps_bases(body, requested),
+            is_retain_implied=body.retain is None,
             # A place that lacks the newest backups may count as a new one, which gives those backups up. A take-over
             # does that only if it also names the path.
             may_begin_again=not body.take_over or body.path_prefix is not None,
@@ -392,10 +393,10 @@ def _explain_adjustments(
 def _keeps_bases(body: ArchiveWrite, settings: ArchiveSettings) -> bool:
     """Tell whether to raise `retain` to the number of existing bases, and in a take-over to the last owner's retention.
 
-    A request without `retain` must not delete backups. There are two such cases: the place is new to this cluster (its `url`
-    is still empty), or the archive is taken over from an owner that may have kept more.
+    A request without `retain` must not delete backups, and the previous owner of an archive may have kept more. A new place
+    may have more, too. `checked` handles that case, because only the opened place shows whether it is new.
     """
-    may_be_too_low = not settings.url or (body.take_over and not settings.is_append_only)
+    may_be_too_low = body.take_over and not settings.is_append_only
     return body.keep_existing or (body.retain is None and may_be_too_low)
 
 

@@ -436,6 +436,32 @@ async def test_a_claim_that_knows_no_retention_keeps_as_many_bases_as_it_finds(t
         assert read_archives(fake.view())["main"].retain == 2
 
 
+@pytest.mark.parametrize(("sent", "retain"), [({}, 3), ({"retain": 2}, 2)])
+@on_loop
+async def test_another_path_keeps_its_bases_unless_the_request_states_retain(tmp_path, sent, retain):
+    async with archived(tmp_path) as node:
+        await node.next_base()
+        await node.next_base()
+        await node.configure(path_prefix=str(tmp_path / "other"), retain=1)
+
+        outcome = await node.fake.write(CONFIG, {"path_prefix": str(node.path)} | sent)
+
+        assert isinstance(outcome, Response), outcome
+        assert read_archives(node.fake.view())["main"].retain == retain
+
+
+@on_loop
+async def test_another_spelling_of_the_path_does_not_raise_retain(tmp_path):
+    async with archived(tmp_path) as node:
+        await node.next_base()
+        await node.configure(retain=1, append_only=True)
+
+        outcome = await node.fake.write(CONFIG, {"path_prefix": f"{node.path}/"})
+
+        assert isinstance(outcome, Response), outcome
+        assert (len(node.files("snap")), read_archives(node.fake.view())["main"].retain) == (2, 1)
+
+
 @on_loop
 async def test_an_archive_from_a_paused_node_heeds_pause_jobs_once_the_cluster_has_run_without(tmp_path):
     async with started_vault() as fake:

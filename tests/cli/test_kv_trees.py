@@ -16,7 +16,9 @@ from conclave.copying.kv.model import Folder
 from conclave.copying.kv.trees import walk
 from conclave.copying.outcome import Report
 from conclave.copying.remote import Remote
+from conclave.engines.kv import moves
 from conclave.formats.documents.json_text import Literal, compact_json
+from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.tree import Directory
 from tests.e2e.importing.moves import PRODUCTS, Server
 from tests.support.kv_trees import Kill, Meanwhile, Trees, served_in_memory
@@ -350,6 +352,25 @@ def test_an_unfinished_copy_is_not_taken_for_the_secret(kv):
 
     assert all("unfinished copy" in kv.run(verb, "-force", new, old).err for verb in ("copy", "move"))
     assert kv.get(old) == B
+
+
+@pytest.mark.parametrize("kv", ["conclave"], indirect=True)
+def test_the_target_of_an_interrupted_move_of_a_pruned_secret_is_no_source(kv, monkeypatch):
+    def fail(*_):
+        raise InvalidRequest("interrupted")
+
+    old, new, third = kv.new("two", "other", "two")
+    kv.write("metadata", old, max_versions=2)
+    kv.put(old, A, A, B, C)
+    kv.put(new, A)
+    monkeypatch.setattr(moves, "STEP_VERSIONS_MAX", 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(moves.VersionedMove, "_later_step", fail)
+        assert "interrupted" in kv.run("move", "-force", old, new).err
+
+    assert all("unfinished copy" in kv.run(verb, new, third).err for verb in ("copy", "move"))
+    assert kv.run("move", old, new).code == 0
+    assert kv.values(new) == [A, B, C]
 
 
 @pytest.mark.parametrize(

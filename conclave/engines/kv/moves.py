@@ -31,9 +31,9 @@ from conclave.sdk.engine.recovery import Side
 from conclave.sdk.formats import NANOSECONDS, format_duration, rfc3339
 
 MARK: Final = "incomplete_import_from_version"
-"""The key in `custom_metadata` of a target that is not complete yet. A move sets its value to the shift plus 1.
+"""The key in `custom_metadata` of a target that is not complete yet. Its value is the first version that the move adds.
 
-`kv copy` and `kv import` use the same mark, and take no such secret as their source.
+`kv copy` and `kv import` use the same mark, and take no such secret as their source. For them, a value below 1 is no mark.
 """
 STEP_VERSIONS_MAX: Final = 64
 """The versions that one step copies. Policies judge a read and a write for each, while other requests wait."""
@@ -50,6 +50,7 @@ class _Plan(NamedTuple):
 
     moved: Secret
     shift: int
+    first_version: int  # the target's number of the source's oldest version
     pending: list[int]  # the source's numbers of the versions whose data has not arrived, newest first
 
 
@@ -137,7 +138,8 @@ def _planned(source: Side, target: Side) -> tuple[Secret, _Plan]:
     if found is not None:
         moved = _joined(found, moved, shift, target.ctx.wall_ns)
     _check_result(target, existing, moved)
-    return secret, _Plan(moved, shift, pending=sorted(secret.versions, reverse=True))
+    first_version = min(secret.versions, default=1) + shift
+    return secret, _Plan(moved, shift, first_version, pending=sorted(secret.versions, reverse=True))
 
 
 def _next_versions(source: Side, target: Side, secret: Secret, plan: _Plan) -> dict[int, bytes]:
@@ -193,7 +195,7 @@ def _unfinished(plan: _Plan) -> Secret:
         moved,
         versions=moved.versions | gaps,
         older_data={number: data for number, data in moved.older_data.items() if number not in missing},
-        custom_metadata={**(moved.custom_metadata or {}), MARK: str(plan.shift + 1)},
+        custom_metadata={**(moved.custom_metadata or {}), MARK: str(plan.first_version)},
     )
 
 

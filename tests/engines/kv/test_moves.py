@@ -154,6 +154,23 @@ def test_an_interrupted_move_shows_only_current_data_and_continues(vault, monkey
 
 
 @pytest.mark.usefixtures("small_steps")
+@pytest.mark.parametrize(("own_count", "first"), [(0, 4), (1, 2), (2, 3), (5, 6)])
+def test_the_mark_names_the_first_moved_version_of_a_pruned_source(vault, monkeypatch, own_count, first):
+    vault.write(at(OLD, "metadata"), {"max_versions": 4})
+    put(vault, OLD, *"abcdefg")
+    own = ["own"] * own_count
+    put(vault, NEW, *own)
+    interrupt(monkeypatch, 1, fail)
+
+    with pytest.raises(Unavailable):
+        move(vault, target_revision=revision(vault, NEW) if own else "")
+
+    assert metadata(vault, NEW)["custom_metadata"] == {moves.MARK: str(first)}
+    move(vault, target_revision=revision(vault, NEW))
+    assert values(vault, NEW) == [*own, *"defg"]
+
+
+@pytest.mark.usefixtures("small_steps")
 @pytest.mark.parametrize("side", [0, 1])
 def test_a_write_between_two_steps_stops_the_move(vault, monkeypatch, side):
     def write(*sides):

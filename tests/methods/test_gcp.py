@@ -10,7 +10,7 @@ from conclave.client.cloud_logins import NoIdentity, login_body
 from conclave.client.cloud_logins.gcp import GcpLogin
 from conclave.client.errors import UsageError
 from conclave.methods.gcp.importing import GcpImporter
-from conclave.methods.gcp.tokens import Instance, Proof
+from conclave.methods.gcp.tokens import OUTAGE_SECONDS_MAX, PAUSE_SECONDS, Instance, Proof
 from conclave.providers.google.api import Access
 from conclave.sdk.importing import SourceLogin
 from tests.clients import auth_of, is_done, rejection
@@ -220,6 +220,31 @@ def test_a_failing_google_lets_nobody_in_and_throttling_is_retried(world):
         assert rejection(world.login(world.signed())).startswith("Unavailable: Google Cloud cannot confirm")
     world.google.faults = [("/x509/", (429, None)), ("GET /iam/", (403, {"errors": [{"reason": "rateLimitExceeded"}]}))]
     auth_of(world.login(world.signed()))
+
+
+@pytest.mark.parametrize("response", [(404, None), (200, b"<html>")])
+def test_a_failed_fetch_of_googles_keys_is_repeated_only_after_a_pause(world, response):
+    world.role(GCE)
+    world.google.faults = [("/certs", response)]
+
+    for _ in range(3):
+        assert rejection(world.login(world.identity())).startswith("Unavailable")
+
+    assert world.google.asked.count("GET /api/oauth2/v1/certs") == 1
+    world.vault.fake.clock.advance(PAUSE_SECONDS + 1)
+    auth_of(world.login(world.identity()))
+
+
+@pytest.mark.parametrize(("age_seconds", "is_accepted"), [(PAUSE_SECONDS + 1, True), (OUTAGE_SECONDS_MAX + 1, False)])
+def test_after_a_failed_fetch_a_cached_key_works_unless_it_is_too_old(world, age_seconds, is_accepted):
+    world.role(GCE)
+    auth_of(world.login(world.identity()))
+    world.vault.fake.clock.advance(age_seconds)
+    world.google.faults = [("/certs", (404, None))]
+
+    assert rejection(world.login(world.signed())).startswith("Unavailable")
+
+    assert is_done(world.login(world.identity())) == is_accepted
 
 
 def test_accounts_and_labels_are_edited(world):

@@ -41,7 +41,7 @@ OUTAGE_SECONDS_MAX: Final = 86_400
 REFRESH_SECONDS_MAX: Final = 2
 """How long one login with a known key waits for the refresh."""
 PAUSE_SECONDS: Final = 2
-"""After a successful fetch of Google's keys, none follows for this long, so that strangers cannot cause many."""
+"""After a fetch of Google's keys, even a failed one, none follows for this long, so that strangers cannot cause many."""
 _Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9.:-]{0,127}\Z")]
 
 
@@ -82,14 +82,15 @@ class _GoogleKeys:
     def __init__(self, _: Access) -> None:
         self._lock = asyncio.Lock()
         self._certificates: dict[str, str] = {}
-        self._fetched_ns = self._tried_ns = 0
+        self._fetched_ns = self._tried_ns = self._failed_ns = 0
+        self._failure_messages: tuple[str, ...] = ()
 
     async def find(self, google: Google, key_id: str, now_ns: int) -> str | None:
         """Return the certificate of a key; None if Google does not publish it.
 
         For an unknown key, or if the cache is too old, the login waits for a fetch, and fails if that fails. If a refresh is
         only due, one login tries it briefly, and falls back to the cached key. `_fetched_ns` is the time of the last
-        successful fetch, and `_tried_ns` that of the last attempt.
+        successful fetch, `_failed_ns` that of the last failed one, and `_tried_ns` that of the last attempt.
         """
         if key_id not in self._certificates or now_ns - self._fetched_ns > OUTAGE_SECONDS_MAX * NANOSECONDS:
             await self._fetch(google, now_ns)
@@ -100,10 +101,19 @@ class _GoogleKeys:
 
     async def _fetch(self, google: Google, now_ns: int) -> None:
         async with self._lock:
-            if now_ns - self._fetched_ns > PAUSE_SECONDS * NANOSECONDS:
-                self._tried_ns = now_ns
+            if now_ns - self._fetched_ns <= PAUSE_SECONDS * NANOSECONDS:
+                return
+            if now_ns - self._failed_ns <= PAUSE_SECONDS * NANOSECONDS:
+                # The login shares the last failure. Otherwise it would use keys that are too old, or call a new key invalid.
+                raise Unavailable(*self._failure_messages)
+            self._tried_ns = now_ns
+            try:
                 self._certificates = _certificates(await google.published("oauth2/v1/certs"))
-                self._fetched_ns = now_ns
+            except Unavailable as error:
+                self._failed_ns = now_ns
+                self._failure_messages = tuple(error.messages)
+                raise
+            self._fetched_ns = now_ns
 
     async def aclose(self) -> None:
         """Nothing is open."""

@@ -221,6 +221,16 @@ def test_what_a_static_role_cannot_change_is_rejected(world: World, fields: dict
     assert cause in rejection(world.vault.write("ldap/static-role/web", fields))
 
 
+def test_an_empty_dn_makes_a_static_role_search_by_name_as_in_vault(world: World) -> None:
+    assert is_done(take_over(world, dn=f"cn=alice,{PEOPLE}"))
+
+    assert is_done(world.vault.write("ldap/static-role/web", {"dn": ""}))
+
+    assert world.vault.data("ldap/static-role/web")["dn"] == ""
+    assert is_done(world.vault.write("ldap/rotate-role/web"))
+    assert world.opens("alice", shown(world))
+
+
 def test_another_period_counts_from_the_last_change(world: World) -> None:
     take_over(world)
     password = shown(world)

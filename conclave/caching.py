@@ -90,16 +90,6 @@ BUDGET: Final = Budget()
 """The budget of this process."""
 
 
-class _Sizes[K](dict[K, int]):
-    """The size of each entry in bytes.
-
-    The garbage collector must always track this table, because `gc.freeze` (`telemetry/memory.py`) exempts only tracked
-    objects from later collections. If the table were not frozen, each collection would examine all its keys.
-    """
-
-    __slots__ = ()
-
-
 class Cache[K, V](dict[K, V]):
     """A dictionary within a budget. Read it with `get`; change it only with `put`, `drop` and `clear`."""
 
@@ -109,7 +99,7 @@ class Cache[K, V](dict[K, V]):
         super().__init__()
         self.size_bytes = 0
         self._budget = budget
-        self._sizes: _Sizes[K] = _Sizes()
+        self._sizes: dict[K, int] = {}  # of each entry, in bytes
         self._victims: list[K] = []  # random keys that `shrink` drops next
         self._misses: bytearray | None = None
         budget.add(self)
@@ -158,7 +148,7 @@ class Cache[K, V](dict[K, V]):
     def clear(self) -> None:
         with self._budget.lock:
             super().clear()
-            self._sizes = _Sizes()
+            self._sizes = {}
             self._victims = []
             self._misses = None
             self.size_bytes = 0

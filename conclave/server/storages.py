@@ -19,7 +19,6 @@ from conclave.cluster.errors import ClusterError
 from conclave.cluster.membership.records import MembershipRecord, decode_identity, decode_record
 from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
 from conclave.cluster.replica import ClusterNode, StateMachine
-from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
 from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig, Storage
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, ReplicatedState
@@ -41,6 +40,7 @@ from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.store import LogStore
 from conclave.telemetry.metrics import Metrics
 lazy from conclave.cluster.external.compaction import RecordCheck
+lazy from conclave.cluster.transport.isolated import IsolatedTransport
 lazy from conclave.server.external_storage import StoreAndCache
 lazy from conclave.storage.state.memory import MemoryState
 lazy from conclave.storage.wal.memory import MemoryLog

@@ -35,10 +35,10 @@ from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value, one_word
-from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.engine import Auth, Login, Request
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.records import WatchedRecords
+lazy from conclave.sdk.auth.named_roles import role_path
 
 type Codes = Sequence[tuple[str, str]]
 """Pairs of a method's id or name, and a code."""

@@ -26,7 +26,6 @@ from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_mount
 from conclave.core.grants.endings import clear_path
-from conclave.core.grants.inherited import RESTORED
 from conclave.core.identity.disabled_methods import NO_ALIASES, checksum_with
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.jobs import AREA_JOBS, Job, JobKind, Jobs
@@ -49,9 +48,13 @@ from conclave.sdk.engine import Engine, MountContext, Operation, Response
 from conclave.sdk.engine.reports import USE_TIMES
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from conclave.sdk.listing import all_paths
-from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.storage.errors import StorageError
-from conclave.system.backup.recovery.auth_methods import (
+from conclave.system.backup.recovery.loaded import NOT_LOADED, LoadedSnapshot
+from conclave.system.lifecycle.external_keys.records import KeyTable
+lazy from conclave.core.grants.inherited import RESTORED
+lazy from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
+lazy from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
+lazy from conclave.system.backup.recovery.auth_methods import (
     METHOD_SET_BACK,
     PastAlias,
     aliases_at,
@@ -60,10 +63,7 @@ from conclave.system.backup.recovery.auth_methods import (
     disabled_method,
     store_alias,
 )
-from conclave.system.backup.recovery.loaded import NOT_LOADED, LoadedSnapshot
-from conclave.system.backup.recovery.sources import Source, has_changed, is_copy
-from conclave.system.lifecycle.external_keys.records import KeyTable
-lazy from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
+lazy from conclave.system.backup.recovery.sources import Source, has_changed, is_copy
 
 log = logging.getLogger(__name__)
 

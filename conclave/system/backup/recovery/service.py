@@ -26,9 +26,9 @@ from conclave.sdk.errors import InvalidRequest, permission_denied
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.backup.recovery.loaded import LoadedSnapshots
 from conclave.system.backup.recovery.mounts import METHODS, MOUNTS, MountRecovery
-from conclave.system.backup.recovery.sources import Source, find_source, live_target, read_at
 lazy from conclave.system.backup.recovery.records import recover_record, route_of
 lazy from conclave.system.backup.recovery.rights import may_read
+lazy from conclave.system.backup.recovery.sources import Source, find_source, live_target, read_at
 lazy from conclave.system.backup.recovery.stored_secrets import recover_folder, recover_secret
 
 WORK_SECONDS_MAX: Final = 25.0

@@ -42,15 +42,15 @@ from conclave.system.lifecycle.external_keys.calls import CALL_SECONDS_MAX, Call
 from conclave.system.lifecycle.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
 from conclave.system.lifecycle.external_keys.limits import CALLS_MAX, Forbidden, LimitedHolder
 from conclave.system.lifecycle.external_keys.records import Config, KeyTable
-from conclave.system.lifecycle.external_keys.seal_keys import (
+from conclave.system.lifecycle.external_keys.settings import Settings
+lazy from conclave.system.lifecycle.external_keys import signatures
+lazy from conclave.system.lifecycle.external_keys.seal_keys import (
     SUFFIX_BYTES,
     has_suffix,
     key_location,
     may_be_sealed,
     suffix_of,
 )
-from conclave.system.lifecycle.external_keys.settings import Settings
-lazy from conclave.system.lifecycle.external_keys import signatures
 lazy from conclave.system.lifecycle.external_keys.transit import Transit
 
 log = logging.getLogger(__name__)

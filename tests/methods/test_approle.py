@@ -466,3 +466,54 @@ async def test_a_guess_from_elsewhere_counts_and_does_not_confirm_the_role_id() 
 
         assert len(set(map(str, guesses))) == 1
         assert "permission denied" in str(await _login(vault, role_id, secret, remote_address="192.0.2.1"))
+
+
+NETWORK = ["10.0.0.0/8"]
+
+
+@pytest.mark.parametrize(
+    ("role", "field", "sent"),
+    [
+        ({}, "bind-secret-id", {"bind_secret_id": False}),
+        ({"bind_secret_id": False, "secret_id_bound_cidrs": NETWORK}, "bound-cidr-list", {"bound_cidr_list": []}),
+        ({"bind_secret_id": False, "token_bound_cidrs": NETWORK}, "token-bound-cidrs", {"token_bound_cidrs": []}),
+    ],
+)
+@on_loop
+async def test_a_write_of_one_field_keeps_the_last_constraint(role: Any, field: str, sent: Any) -> None:
+    async with started_vault() as vault:
+        await _with_role(vault, **role)
+
+        assert "at least one constraint" in str(await vault.write(f"auth/approle/role/app/{field}", sent))
+
+
+@pytest.mark.parametrize("name", ["secret_id_bound_cidrs", "token_bound_cidrs"])
+@on_loop
+async def test_the_last_constraint_cannot_be_deleted(name: str) -> None:
+    async with started_vault() as vault:
+        await _with_role(vault, bind_secret_id=False, **{name: NETWORK})
+
+        outcome = await vault.delete(f"auth/approle/role/app/{name.replace('_', '-')}")
+
+        assert "at least one constraint" in str(outcome)
+
+
+@on_loop
+async def test_one_of_two_constraints_can_be_deleted() -> None:
+    async with started_vault() as vault:
+        await _with_role(vault, token_bound_cidrs=NETWORK)
+
+        assert isinstance(await vault.delete("auth/approle/role/app/token-bound-cidrs"), Response)
+
+
+@pytest.mark.parametrize("path", ["role/app", "role/app/token-ttl"])
+@on_loop
+async def test_a_stored_role_without_a_constraint_accepts_other_fields(path: str, monkeypatch: Any) -> None:
+    async with started_vault() as vault:
+        with monkeypatch.context() as older:
+            older.setattr(Role, "has_constraint", True)
+            role_id = await _with_role(vault, bind_secret_id=False)
+
+        data_of(await vault.write(f"auth/approle/{path}", {"token_ttl": 60}))
+
+        assert (await _login(vault, role_id, "")).auth.lease_duration == 60

@@ -95,6 +95,11 @@ class Role(Struct, array_like=True, frozen=True):
     has_local_secret_ids: bool = False
     imported_hmac_key: str = ""  # of the secret ids that came from Vault or OpenBao
 
+    @property
+    def has_constraint(self) -> bool:
+        """Whether a client needs more than the role id: a secret id, or an address in certain networks."""
+        return self.binds_secret_id or bool(self.secret_id_bound_cidrs or self.parameters.bound_cidrs)
+
 
 ROLES: Final = Collection("role/{role_name}", "role", Role, str.lower)
 
@@ -319,8 +324,6 @@ class AppRole(Engine):
         elif body.local_secret_ids is not None and body.local_secret_ids != before.has_local_secret_ids:
             raise InvalidRequest("local_secret_ids can only be modified during role creation")
         role = _changed(ctx, before, body)
-        if not role.binds_secret_id and not role.secret_id_bound_cidrs and not role.parameters.bound_cidrs:
-            raise InvalidRequest("at least one constraint should be enabled on the role")
         _save_with_id(ctx, role_name, role, clean_value(body.role_id) or role.role_id)
         if role.parameters.max_ttl_seconds > ctx.mount.max_lease_ttl_seconds:
             ctx.warn(
@@ -546,7 +549,7 @@ def _known(ctx: Context, role_name: str) -> Role:
 
 
 def _changed(ctx: Context, role: Role, sent: WriteRole) -> Role:
-    """Return a role with the fields that were sent; the others keep their values."""
+    """Return a role with the fields that were sent; the others keep their values. It cannot lose its last constraint."""
     token_type = _ADJUSTED_TYPES.get(sent.token_type or "")
     if token_type is not None:
         ctx.warn(f"{sent.token_type} has no useful meaning; adjusting to {token_type}")
@@ -560,7 +563,7 @@ def _changed(ctx: Context, role: Role, sent: WriteRole) -> Role:
         raise InvalidRequest("secret_id_num_uses cannot be negative")
     if ttl is not None and ttl < 0:
         raise InvalidRequest("secret_id_ttl cannot be negative")
-    return msgspec.structs.replace(
+    changed = msgspec.structs.replace(
         role,
         parameters=token_fields.merged(role.parameters, sent),
         binds_secret_id=_sent_or_stored(sent.bind_secret_id, role.binds_secret_id),
@@ -569,6 +572,10 @@ def _changed(ctx: Context, role: Role, sent: WriteRole) -> Role:
         secret_id_ttl_seconds=_sent_or_stored(ttl, role.secret_id_ttl_seconds),
         has_local_secret_ids=_sent_or_stored(sent.local_secret_ids, role.has_local_secret_ids),
     )
+    # A new role starts with a constraint. One that was imported, or stored by release 0.6.0, may have none.
+    if role.has_constraint and not changed.has_constraint:
+        raise InvalidRequest("at least one constraint should be enabled on the role")
+    return changed
 
 
 def _sent_or_stored[T](sent: T | None, stored: T) -> T:

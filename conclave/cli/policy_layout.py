@@ -5,7 +5,8 @@ interpreted. Comments stay in their places, assignments on consecutive lines are
 empty lines.
 
 There is no syntax tree. The reader formats each value as soon as it has read it, so a nested block is already a list of lines
-when the block around it indents them.
+when the block around it indents them. A heredoc or a /* */ comment counts as one line, with its line breaks inside. So only
+its start is indented, and its text never changes.
 
 Source: HashiCorp's description of HCL 1; the layout is that of its formatter.
 """
@@ -59,6 +60,10 @@ class _Entry(NamedTuple):
     value: list[str]
     remark: str
     follows_closely: bool
+
+    @property
+    def is_one_line(self) -> bool:
+        return len(self.value) == 1 and "\n" not in self.value[0]
 
 
 class _Body(NamedTuple):
@@ -147,7 +152,7 @@ class _Reader:
     def _value(self) -> list[str]:
         word = self._next()
         if word.kind == "text":
-            return word.text.split("\n")
+            return [word.text]
         if word.is_sign("{"):
             lines = _layout(self.body(closing="}"), is_top=False)
             if not lines:
@@ -174,12 +179,17 @@ class _Reader:
             elif word.is_sign(","):
                 self._next()
             else:
-                items.append("\n".join(self._value()) + ",")
+                value = self._value()
+                is_spread = is_spread or len(value) > 1
+                if word.text.startswith("<<"):  # The closing mark of a heredoc must be alone on its line.
+                    items += [*value, ","]
+                else:
+                    items += [*value[:-1], value[-1] + ","]
         if not is_spread:
             return ["[" + ", ".join(item.removesuffix(",") for item in items) + "]"]
         if not items:
             return ["[]"]
-        indented = ["  " + line for line in _lines_of(items)]
+        indented = ["  " + line for line in items]
         return ["[", *indented, "]"]
 
 
@@ -191,7 +201,7 @@ def _layout(body: _Body, *, is_top: bool) -> list[str]:
             lines.append("")
         width = max(len(entry.keys) for entry in group)
         for entry in group:
-            lines += _lines_of(entry.comments)
+            lines += entry.comments
             head = f"{entry.keys:{width}} = " if entry.is_assigned else f"{entry.keys} "
             first, *others = entry.value
             block = [head + first, *others]
@@ -200,11 +210,7 @@ def _layout(body: _Body, *, is_top: bool) -> list[str]:
             lines += block
     if lines and body.last_comments:
         lines.append("")
-    return lines + _lines_of(body.last_comments)
-
-
-def _lines_of(texts: list[str]) -> list[str]:
-    return [line for text in texts for line in text.split("\n")]
+    return lines + body.last_comments
 
 
 def _groups(entries: list[_Entry], *, is_top: bool) -> list[list[_Entry]]:
@@ -214,9 +220,9 @@ def _groups(entries: list[_Entry], *, is_top: bool) -> list[list[_Entry]]:
     """
     groups: list[list[_Entry]] = []
     for entry in entries:
-        is_short = entry.is_assigned and len(entry.value) == 1 and not is_top
+        is_short = entry.is_assigned and entry.is_one_line and not is_top
         previous = groups[-1][-1] if groups else None
-        follows_one_line_entry = previous is not None and len(previous.value) == 1
+        follows_one_line_entry = previous is not None and previous.is_one_line
         if is_short and entry.follows_closely and follows_one_line_entry:
             groups[-1].append(entry)
         else:

@@ -82,3 +82,20 @@ def test_what_was_written_once_is_tidy(anything: str) -> None:
     except ValueError:
         return
     assert format_policy(once) == once
+
+
+@pytest.mark.parametrize("heredoc", ["<<EOT\none\n\n two\nEOT", "<<-EOT\n    one\n\n    EOT"])
+@pytest.mark.parametrize(
+    "around", ['path "a" {{\n  comment = {}\n}}\n', 'path "a" {{\n  b = [\n    {}\n    ,\n    "c",\n  ]\n}}\n']
+)
+def test_a_heredoc_keeps_its_text(around: str, heredoc: str) -> None:
+    policy = around.format(heredoc)
+
+    assert format_policy(policy) == policy
+
+
+def test_the_later_lines_of_a_comment_keep_their_indentation() -> None:
+    comment = "/* one\n     two */"
+    policy = f'path "a" {{\n  {comment}\n  b = [\n    {comment}\n    "c",\n  ]\n\n  {comment}\n}}\n'
+
+    assert format_policy(policy) == policy

@@ -210,12 +210,6 @@ class BlockingCalls:
     async def run[T](self, mount_uuid: str, work: Callable[[], T]) -> T:
         """Run a call; return its result or raise its exception."""
         places = self._places.setdefault(mount_uuid, asyncio.Semaphore(CALLS_MAX))
-        await places.acquire()
-        try:
-            await confirm_leadership()  # The wait may have been long.
-        except BaseException:
-            places.release()
-            raise
         loop = asyncio.get_running_loop()
         response: asyncio.Future[T] = loop.create_future()
 
@@ -232,8 +226,14 @@ class BlockingCalls:
             else:
                 _tell(loop, settle, lambda: response.set_result(result))
 
-        # `testing/contract/server.py` finds these threads by their name.
-        threading.Thread(target=copy_context().run, args=(run,), name="outside", daemon=True).start()
+        await places.acquire()
+        try:
+            await confirm_leadership()  # The wait may have been long.
+            # `testing/contract/server.py` finds these threads by their name.
+            threading.Thread(target=copy_context().run, args=(run,), name="outside", daemon=True).start()
+        except BaseException:  # No thread runs, so `settle` will not free the place.
+            places.release()
+            raise
         return await response
 
 

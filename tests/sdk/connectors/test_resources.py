@@ -194,3 +194,18 @@ async def test_only_a_resource_that_hangs_is_logged(caplog):
     await resources.close_all([Thing(Settings("a")), Hanging(Settings("a"))])
 
     assert [each.kind for each in caplog.records if "stopped waiting" in each.message] == ["Hanging"]
+
+
+@on_real_loop
+async def test_a_call_whose_thread_cannot_start_frees_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(resources, "CALLS_MAX", 1)
+    calls = BlockingCalls()
+    with monkeypatch.context() as exhausted:
+        exhausted.setattr(threading.Thread, "start", fail)
+        with pytest.raises(RuntimeError, match="new thread"):
+            await calls.run("mount", lambda: 1)
+
+    assert await asyncio.wait_for(calls.run("mount", lambda: 2), timeout=10) == 2

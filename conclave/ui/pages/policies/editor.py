@@ -222,7 +222,7 @@ async def _rejected(ctx: PageContext, draft: Draft, message: str) -> Response:
         if "expiration" in message:
             draft.errors["expiration"] = message.removeprefix('error converting input for field "expiration": ')
         else:
-            is_about_name = draft.is_new and not message.startswith(("failed to parse", "some nodes"))
+            is_about_name = draft.is_new and not message.startswith("failed to parse")
             draft.errors["name" if is_about_name else "policy"] = message
         return await _editor(ctx, draft, 400)
     if draft.is_new:

@@ -8,13 +8,14 @@ In MySQL, the same name at another host is another account, a *namesake*. Only t
 """
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final
 
 from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
 from conclave.engines.database.rotation import check_not_own, has_same_user
 from conclave.sdk import Context, Later, Response
 from conclave.sdk.engine.risks import Risk
-from conclave.sdk.listing import sorted_pieces
+from conclave.sdk.listing import PIECE_NAMES, all_paths
 from conclave.sdk.root_credentials.own_account import own_account_risk
 
 COMPARED_MAX: Final = 64
@@ -60,8 +61,9 @@ def _may_be_namesake(role: StaticRole, connection: Connection) -> bool:
 
 def _with_same_user(ctx: Context, role: StaticRole) -> list[Connection]:
     """Return the connections that have the user name and a server of a role."""
-    # Only the first piece of the listing is taken, so that this needs one step. For a large directory, it may be empty.
-    listed = next(sorted_pieces(ctx.storage, "config"))[:COMPARED_MAX]
+    # Only one piece of the unordered names is read, so that this needs one step, whether or not the names are cached.
+    piece = islice(all_paths(ctx.storage, "config"), PIECE_NAMES)
+    listed = sorted(piece)[:COMPARED_MAX]
     connections = {name: ctx.storage.recall(CONNECTIONS.path(name), Connection) for name in (role.db_name, *listed)}
     used = connections[role.db_name]  # the role's own connection
     return [each for each in connections.values() if each and has_same_user(role, used, each)]

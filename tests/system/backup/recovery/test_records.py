@@ -189,3 +189,14 @@ def test_a_role_in_a_new_method_is_announced_to_lose_its_entity(vault):
     vault.write("sys/auth/approle", {"type": "approle"})
 
     assert "not disabled here" in " ".join(vault.run(past.recover(ROLE)).warnings)
+
+
+def test_a_policy_without_an_expiration_gets_that_of_the_snapshot(vault):
+    vault.write(POLICY, {"policy": TEXT, "ttl": 3600})
+    expiration = vault.data(POLICY)["expiration"]
+    past = vault.run(loaded(vault.fake))
+    data_of(vault.write(POLICY, {"policy": TEXT, "ttl": 0}))
+
+    data_of(vault.run(past.recover(POLICY)))
+
+    assert vault.data(POLICY)["expiration"] == expiration

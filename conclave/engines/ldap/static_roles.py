@@ -85,7 +85,9 @@ class WriteStaticRole(Struct):
     ] = None
     dn: Annotated[
         Annotated[str, Meta(max_length=DN_CHARACTERS_MAX)] | None,
-        Meta(description="The user's entry; cannot be changed. Without it, the user is searched by name."),
+        Meta(
+            description="The user's entry; it can only be emptied, not changed. Without it, the user is searched by name."
+        ),
     ] = None
     rotation_period: Annotated[
         Seconds | None, Meta(description="Required for a new role. Time between rotations; at least 5 seconds.")

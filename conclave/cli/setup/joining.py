@@ -34,11 +34,14 @@ def join(node: Node) -> None:
     call = node.call
     machine = node.machine
     progress = node.progress
+    # These are copies of the operator's seal and certificates. The call also sets `progress.ca_file`, and
+    # `progress.is_tls_managed`, which means that the cluster must issue the node's certificate.
     files = answers.take_files(call, machine, progress)
     text = take_invitation(node)
     if text:  # a new invitation
         abandon(node)  # An interrupted run may have founded a cluster here. If so, this sets its data aside.
         node.clear()  # This stops the server of an earlier run.
+        # The CA of -ca-cert takes the place of the cluster's, if the cluster has none.
         own_ca = next((certificates(file.content, "-ca-cert") for file in files if file.path.name == "ca.pem"), "")
         _accept(node, text, own_ca)
     admission = progress.admission
@@ -47,9 +50,9 @@ def join(node: Node) -> None:
         raise UsageError("This cluster issues no certificates. Repeat the command with -tls-cert and -tls-key.")
     if call.flags.text("tls-cert") and admission.ca_pem:
         # The members may have another CA than this node's own certificate. So the node gets one file with both CAs.
-        own = b"".join(file.content for file in files if str(file.path) == progress.ca_file)
+        own_ca_bytes = b"".join(file.content for file in files if str(file.path) == progress.ca_file)
         progress.ca_file = str(machine.config / "cluster-ca.pem")
-        files.append(File(Path(progress.ca_file), admission.ca_pem.encode() + own))
+        files.append(File(Path(progress.ca_file), admission.ca_pem.encode() + own_ca_bytes))
     files += _seal(node, admission)
     if not node.runs_with(files):  # A restart would discard the shares that were entered so far.
         node.clear()
@@ -75,7 +78,7 @@ def take_invitation(node: Node) -> str:
     invitation = Invitation.parse(text)
     progress.host = invitation.host
     progress.port = invitation.port
-    progress.invitation = ""
+    progress.invitation = ""  # The earlier invitation no longer counts. `_accept` stores the digest of this one.
     if call.flags.text("address") and answers.address_of(call.flags.text("address")) != (progress.host, progress.port):
         raise UsageError(f"The invitation is for {progress.address}, not for this -address.")
     return text
@@ -108,6 +111,7 @@ def _accept(node: Node, text: str, ca_pem: str) -> None:
     assert isinstance(key, EllipticCurvePrivateKey), "it is from `new_key`"
     progress.admission = accept(Invitation.parse(text), key, ca_pem)
     progress.invitation = digest(text.encode())
+    # With a root token from an earlier run, `procedure.py` would go on to finish that run's founding.
     progress.root_token = ""
     node.save()
     node.did("The cluster accepted the invitation.")

@@ -126,6 +126,7 @@ class Transfer:
         assert self._is_dry_run, "this must not write"
 
         def conflict(path: str) -> Outcome | None:
+            # `exists` returns None if the token cannot find out.
             if exists(self._remote, self._target, path) is False:
                 return None
             outcome = self._transfer(path)
@@ -192,11 +193,15 @@ class Transfer:
             return
         relation = comparison.relation(secret, found, time.time(), self._writer.is_same)
         is_alike = self._writer.is_same(secret.current_data, found.current_data)
+        # relation    the target has                 a conflict, unless                the writer
+        # BEGINNING   the source's first versions    it is an interrupted copy         appends the other versions
+        # SAME        the whole history              current data and metadata agree   writes nothing
+        # DIFFERENT   other versions or metadata     current data and metadata agree   writes those two, if they differ
         if relation is Relation.BEGINNING:
-            # The target has the source's first versions. Only an interrupted copy is continued without a conflict.
             is_conflict = not _is_unfinished(secret, found)
         else:
             is_conflict = not (is_alike and comparison.has_same_metadata(secret, found))
+        # The target has current data, and the source has none to overwrite it with.
         if relation is Relation.DIFFERENT and not (is_alike or secret.current_data):
             outcome.fail(*_NO_DATA)
             return
@@ -257,7 +262,7 @@ class Transfer:
             outcome.fail(*_UNFINISHED)
             return None
         fields = {"source": self._source.api_path("data", path), "target": self._target.api_path("data", path)}
-        if target is None:
+        if target is None:  # Without `target_revision`, the server moves only if the target still does not exist.
             outcome.result = "created"
             return fields
         secret = self._with_current(self._source, path, source)
@@ -265,6 +270,7 @@ class Transfer:
         if found.current_data and not secret.current_data:
             outcome.fail(*_NO_DATA)
             return None
+        # The server replaces all metadata, even the *upkeep*: the fields that only Conclave has, such as the owner.
         lost = losses(found, secret.current_data, secret.metadata, keeps_upkeep=False)
         is_alike = bool(secret.current_data) and comparison.is_same_data(secret.current_data, found.current_data)
         # The target may be overwritten without a conflict if it loses nothing, and is an equal or an unfinished copy.
@@ -314,6 +320,7 @@ class Transfer:
                     self._touch_target(copied)
                 moving.remove(self._remote, self._source, copied.path, seen)
             except (Changed, Refused) as error:
+                # Other servers than Conclave have no revisions. There, a change is always one of the content, so it is final.
                 if not (attempts_left and seen.revision and _is_concurrent_change(error)):
                     raise
                 now = moving.look(self._remote, self._source, copied.path)
@@ -382,7 +389,9 @@ class Transfer:
                 self._create(wanted, outcome)
             else:
                 self._writer.write_over(wanted, plan.start, outcome)
-        finally:  # The writer does not see the target's metadata, because `plan.start` has the mark instead.
+        finally:
+            # The losses are also reported for a dry run, and after an error. The writer's own list would lack the target's
+            # metadata, because `plan.start` has the mark in its place.
             outcome.losses = losses(found, wanted.current_data, wanted.metadata)
         return secret if histories.is_complete(wanted, self._read_target(secret.path)) else None
 
@@ -391,6 +400,8 @@ class Transfer:
         if found.metadata is None:  # The target has no secret.
             outcome.result = "created"
             return _Plan(secret, found)
+        # This is the wanted history if the target has its beginning or all of it, and otherwise None. An earlier move may
+        # have put the source's versions after those of another secret, so their numbers can differ from the source's.
         continued = histories.continued(secret, found)
         if continued is not None and histories.is_complete(continued, found):
             outcome.result = "unchanged"

@@ -98,8 +98,10 @@ def begin_deletion(view: StateView) -> None:
 def abandon(view: StateView) -> None:
     """Start to delete a sealed namespace, with its children."""
     view.namespaces.put(structs.replace(view.namespace, is_deleting=True, is_abandoned=True))
+    # Without this record, a namespace with its own seal is sealed on every node.
     view.root.area(AREA_UNSEALED).delete(view.namespace.id)
-    view.note_cleanup()
+    view.note_cleanup()  # This marks it as busy, so that `namespace_cleanup.py` visits it.
+    # `view.namespace` is still the record from before this call. If a deletion had begun, it has emitted the event.
     if not view.namespace.is_deleting:
         emit_namespace(view, "namespace/delete", view.namespace)
 
@@ -120,6 +122,7 @@ def deletion_step(view: StateView, limit: int) -> bool:
         # `next_clearing_ns` gives a time while revoked leases still await their deletion.
         if view.is_sealed or next_clearing_ns(view) is not None:
             return False
+        # `FIXED_PATHS` are those of the built-in mounts, which stay until the second phase.
         mount = next((each for each in view.router.mounts if each.path not in FIXED_PATHS), None)
         if mount is not None:
             MountTable(view.area(AREA_MOUNTS)).remove(mount.path)
@@ -128,6 +131,7 @@ def deletion_step(view: StateView, limit: int) -> bool:
         # A disabled mount is kept until its jobs in external systems are done (`core/leases/disabled_mounts.py`).
         if disabled_mounts(view) or view.area(AREA_LEASES).directory.count(limit=1):
             return False
+    # The second phase: no lease is left, or the namespace is abandoned and has no children.
     _delete_next_part(view, limit)
     return True
 
@@ -138,7 +142,7 @@ def _delete_next_part(view: StateView, limit: int) -> None:
     if mount is not None:
         view.area(AREA_MOUNTS).delete(record_name(mount.path))
         forget_disabled(view, mount)
-        delete_later(view, mount.uuid)
+        delete_later(view, mount.uuid)  # Other cleanup steps delete the mount's data before the next step here.
         return
     for name in sorted(NAMESPACE_AREAS):
         directory = view.area(name).directory

@@ -235,7 +235,7 @@ class Identities:
             self._forget_alias(alias)
         for merged_id in entity.merged_entity_ids:
             self._storage.delete(f"merged/{merged_id}")
-        self.groups.replace_entity(entity.id)
+        self.groups.replace_entity(entity.id)  # Without a successor, this removes it from its groups.
         self._forget_entity(entity)
 
     def merge(
@@ -376,7 +376,8 @@ class Identities:
         has_grants = self._storage.exists(f"{GRANTS_OF}{entity.id}/")
         if has_grants:
             return False
-        if self.mfa.authenticators(entity.id) or self.mfa.naming({entity.id}):  # the enforcements that select it
+        # `naming` returns the enforcements that select one of these entities or groups.
+        if self.mfa.authenticators(entity.id) or self.mfa.naming({entity.id}):
             return False
         groups = map(self.groups.head, self.direct_group_ids(entity.id))
         return all(group.type == EXTERNAL for group in groups if group is not None)
@@ -425,7 +426,7 @@ class Identities:
                 if before is None
                 else "Alias cannot be updated as the given entity already has an alias for this mount"
             )
-        self.names.move(before, alias)
+        self.names.move(before, alias)  # This updates the index, and also adds a new alias to it.
         if before is not None and before.entity_id != alias.entity_id:
             self._detach(before)
         alias = msgspec.structs.replace(alias, updated_ns=self._now_ns)
@@ -531,6 +532,7 @@ class Identities:
     def groups_spelled(self, mount_accessor: str, names: Iterable[str]) -> list[GroupHead]:
         """Return the external groups whose aliases are any spelling of these names, and their ancestors."""
         index = self.group_aliases.names
+        # In the alias of a group, `entity_id` is the group's id.
         return self.groups.reached_from(
             alias.entity_id for name in names for alias in index.spellings(mount_accessor, name)
         )
@@ -593,6 +595,7 @@ class Identities:
         """
         keys = self.names.some_keys(mount_accessor, limit)
         budget_bytes = CLEARED_BYTES_MAX
+        # `note_deleted` adds these to the disabled method's checksum of its aliases (`disabled_methods.py`).
         deleted: list[Alias] = []
         for number, key in enumerate(keys):
             for alias in self.names.at(key, mount_accessor):

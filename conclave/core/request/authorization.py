@@ -12,8 +12,6 @@ The other terms of this file:
 * A `Session` is the cached record of a token. Its `TokenAccess` has the ACL from all its policies.
 * A *target* is what policies judge: the request's path, and the other spellings and routes that reach the same object
   (`core/policy/targets.py`).
-* A *guard* is a `deny`, a parameter rule or a control group. A guard at one of those other routes holds here, too.
-* A *DR operation token* is made from key shares, where nobody can log in (`core/tokens/operation_tokens.py`).
 """
 
 import contextlib
@@ -123,17 +121,19 @@ class Authorizer:
         session = _session_of(request, view) or self._without_session(request, view)
         record = session.record
         access = _usable_access(request, view, record)
-        if record.num_uses > 0:
+        if record.num_uses > 0:  # The token has a use limit; 0 means unlimited.
             if not view.transaction.is_writable:
                 raise NeedsLeader
             if self._planner.is_secondary:
                 raise PermissionDenied(USES_NOT_COUNTED)
         permissions = self._permitting(plan, request, view, record, access)
         if permissions is None:
+            # `_require` raises if an approval would not help. `_check_approval` raises if a needed one is missing.
             permissions = self._require(plan, request, view, record, access, is_approved=True)
             self._check_approval(plan, request, view, Authorized(record, session, access, permissions))
         elif request.approval:  # The request was approved, but its control group has been removed since.
             context = RequestContext(plan, request, view, record, self._runtime)
+            # The approval is used up all the same. None means that there is no control group to satisfy.
             use_approval(context, self._operation(plan, request, view, record), None)
         # A route with `only_creates` writes only if the named record is missing. A read-only transaction can serve it if the
         # record exists, and otherwise leaves it to the leader.
@@ -208,6 +208,7 @@ class Authorizer:
         An operation token works on a secondary, and for repairs on a cluster that has stopped serving because it is behind
         its archive.
         """
+        # Nobody can log in on such a cluster, so this token is made from key shares (`core/tokens/operation_tokens.py`).
         if self._planner.is_secondary and is_operation_token(view, request, self._planner.places):
             return Session(OPERATION_TOKEN)
         if self._planner.is_stopped and is_operation_token(view, request, self._planner.places, FOR_REPAIRS):
@@ -232,6 +233,7 @@ class Authorizer:
 
         If a guard at another route is the cause, the error says so. It omits that route, whose path could reveal a name.
         """
+        # A *guard* is a `deny`, a parameter rule or a control group. A guard at another route of the target holds here, too.
         permitting = partial(self._permitting, plan, request, view, record, access, is_approved=is_approved)
         if (found := permitting()) is not None:
             return found
@@ -288,6 +290,7 @@ class Authorizer:
             sudo_needed=declared is not None and declared.sudo,
             exists=lambda: self._exists(plan, request, view, record),
             wrap_ttl_seconds=request.wrap_ttl_seconds or None,
+            # `is_granted` is unrelated to grants: the route needs no rule, in the token's namespace and below it.
             is_granted=declared is not None and declared.is_granted and view.namespace.is_within(record.namespace_id),
             is_approved=is_approved,
         )
@@ -296,6 +299,7 @@ class Authorizer:
         """Return what policies judge. For most routes, that is only the path."""
         engine = plan.engine
         path = plan.location.relative_path
+        # Only a path that begins with one of `same_route_starts` can have other routes.
         if engine is None or plan.declaration is None or not path.startswith(engine.same_route_starts):
             return plan.target or plan.location.path
         return with_other_routes(plan, view, partial(RequestContext, plan, request, view, record, self._runtime))
@@ -332,6 +336,12 @@ class Authorizer:
         operation = request.operation
         location = plan.location
         declared = plan.declaration or _NO_ROUTE
+        # authorized   token   the logged token                  is an update checked for being a create?
+        # given        given   `token`                           yes
+        # given        None    that of `authorized`              no
+        # None         any     the request's, if it is valid;    if there is a logged token, and the route needs one
+        #                      otherwise `token`
+        #
         # `shown` has the token's part of an audit record, already encoded. It is valid only for the session's own record,
         # not for one whose count of uses has changed.
         access = shown = None

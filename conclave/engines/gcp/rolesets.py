@@ -63,8 +63,10 @@ class RolesetOperations(AccountOperations):
         path = ROLESETS.path(name)
         accounts.check_name(name)
         async with accounts.rotation_of(path).lock(ctx):
+            # `latest` reads in a new step, which fails if the leadership or the token was lost while waiting for the lock.
             old = await latest(ctx, path, Account)
             if old:
+                # This rejects the account with which the mount itself calls Google.
                 await check_not_own(ctx, old.email)
             new = structs.replace(await accounts.changed(ctx, old, body), project=_project(old, body.project))
             if not any(new.bindings.values()):
@@ -94,6 +96,7 @@ class RolesetOperations(AccountOperations):
             if old is None:
                 raise accounts.missing(path)
             await check_not_own(ctx, old.email)
+            # From here on, an error emits the event of a failed rotation. `accounts.replace` emits that of a success.
             accounts.rotation_of(path).emit_on_failure(ctx)
             tasks = await _with_new_account(ctx, name, old, old)
         return Response(warnings=await self.finish_now(ctx, tasks))
@@ -131,6 +134,8 @@ async def _with_new_account(ctx: MountContext, name: str, old: Account | None, w
         account = await _create(google, wanted.project, email, name)
         await change.grant(wanted.bindings, is_new=True)
         new = structs.replace(wanted, email=account.email, unique_id=account.unique_id)
+        # Only a roleset for access tokens gets a key here. With `is_new`, both calls allow for Google's delay in showing
+        # the new account.
         new = await accounts.with_token_key(ctx, google, new, is_new=True)
     except RequestError as error:
         # Roll back only what may have happened: the roles that were sent, and the account, unless Google has rejected its
@@ -167,4 +172,6 @@ async def _create(google: Google, project: str, email: str, name: str) -> Servic
     if reply.status != HTTPStatus.CONFLICT:
         return result(reply, ServiceAccount)
     path = f"v1/{account_name(project, email)}"  # An earlier attempt has created it.
+    # Google may not show the account yet. So `lagging` repeats the call for a while, and `is_late` makes a remaining
+    # failure a temporary error instead of `Rejected`.
     return result(await google.call("GET", "iam", path, repeats=lagging()), ServiceAccount, is_late=True)

@@ -118,10 +118,11 @@ def copy_server(copier: Copier) -> None:
 def _copy_namespaces(copier: Copier, parent: str) -> list[str]:
     """Create the namespaces below one, and return their paths, each before its children."""
     found = []
+    # `ask` returns None if the source refuses the call. It reports that as a failure, unless the source lacks the feature.
     for name in copier.ask(f"{parent}sys/namespaces/", copier.source.names) or ():
         outcome = Copied(f"{parent}sys/namespaces/{name.rstrip('/')}")
         fields = copier.fetch(_NAMESPACE, outcome)
-        seal = _seal_status(copier.source, outcome)
+        seal = _seal_status(copier.source, outcome)  # empty if it has no seal of its own, or that is unknown
         if fields and (fields.get("locked") or seal.get("sealed")):
             outcome.fail(
                 "It is locked or sealed, so nothing in it is copied.",
@@ -220,6 +221,7 @@ def _copy_secrets(copier: Copier, mount: CopiedMount) -> None:
 
     writer = Writer(copier.target, folder, CONFLICT_REMEDY, is_dry_run=copier.is_dry_run)
     writer.write_all(read_paths(copier.source, folder, paths, copier.report), copier.report, on_each)
+    # Any secret that is left out makes the command fail. `watch` alone would count only the outcomes that are failures.
     copier.has_failed |= len(copier.report.skipped) > skipped_count
 
 

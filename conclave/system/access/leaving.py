@@ -62,6 +62,7 @@ async def revoke(
     """
     reader = await Reader.open(ctx)
     person = await find_person(reader, name)
+    # A login has no `alias_name` if many people share it.
     is_shared_role = person.entity is None and not person.logins[0].alias_name
     if is_shared_role:
         raise InvalidRequest(f"many can log in with {person.logins[0].path}; name one of them, or delete that role")
@@ -138,7 +139,8 @@ def _remarks(reader: Reader, actions: list[Action]) -> dict[str, list[str]]:
     not_done = [text for result, text in _NOT_DONE.items() if result in results]
     remarks = {}
     for kind, notes in reader.remarks.items():
-        # The usual remark on batch tokens is left out: the person's batch tokens either fail, or the logs have them.
+        # The usual remark, that batch tokens are not listed, is left out. Those of a blocked entity stop working, and
+        # `remaining` finds the others that the person has created in the audit logs.
         remarks[kind] = [note for note in notes if note != BATCH_TOKENS]
     remarks["incomplete"] = not_done + remarks["incomplete"]
     return remarks
@@ -171,6 +173,7 @@ async def _note_other_logins(reader: Reader, person: Person) -> None:
     covered = {each.mount.accessor for each in (*person.logins, *others)}
     if any(each.kind == "user" for each in person.logins):
         for mount in reader.view.router.auth_mounts.values():
+            # If the client may not list the auth methods, `may` adds a remark that says so instead.
             if mount.type in _FOR_PEOPLE and mount.accessor not in covered and reader.may("auth methods", "sys/auth"):
                 reader.caveat(
                     f"A first login at {mount.path} is not blocked, nor one under another name. "

@@ -68,6 +68,7 @@ class Survey:
         effects = sorted(self._effects.values(), key=lambda each: (each.effect, each.name))
         holders = self._holders[:SHOWN_MAX]
         holders.sort(key=lambda each: (not each["allowed"], each["kind"], each["name"], each["path"]))
+        # `_add` collects one holder more than is shown, which tells that some are left out.
         has_too_many = len(effects) > SHOWN_MAX or len(self._holders) > SHOWN_MAX
         return {
             **self._reader.remarks,
@@ -75,6 +76,7 @@ class Survey:
             "operation": self._request.operation.value,
             "path": self._request.path,
             "policies": to_builtins(effects[:SHOWN_MAX]),
+            # `NOT_LOADED` is the remark that this node cannot load an auth method, whose logins are then missing.
             "truncated": has_too_many or NOT_LOADED in self._reader.incomplete,
         }
 
@@ -108,6 +110,7 @@ class Survey:
             alias = logins.alias_of(login)
             entity = reader.entity(alias.entity_id) if alias else None
             base = await entity_holder(reader, entity, entity.name) if entity else None
+            # A login is listed for its own policies, but is judged together with those of its entity, `base`.
             self._add(login_holder(reader, login), login.name, joined=[login_holder(reader, login, base)])
         # Entities come last, because the members of a large group can fill the response.
         async for entity_id in reader.ids("entity", "entities"):

@@ -214,6 +214,7 @@ class S3Store(ObjectStore):
                 raise ObjectStoreError(f"{call.failure}: {NO_RANGES}")
             with _expecting_s3(call):
                 size_bytes = _whole_size(reply, offset)
+            # For an empty object, the status is 416, and the body is an error. `min` keeps that body out of the stream.
             for start in range(0, min(size_bytes, len(reply.body)), PIECE_BYTES):
                 yield reply.body[start : start + PIECE_BYTES]
                 await asyncio.sleep(0)
@@ -243,6 +244,7 @@ class S3Store(ObjectStore):
         """
         name = rejected.key.removeprefix(self._prefix)
         try:
+            # The listing has all names that start with `name`. `max` only picks the one exact match, or else None.
             return max([page[name].size_bytes async for page in self._pages(name, "") if name in page], default=None)
         except ObjectStoreError:
             raise ObjectStoreError(rejected.rejection(reply)) from None

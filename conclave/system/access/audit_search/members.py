@@ -90,6 +90,7 @@ async def search_members(node: LocalNode, query: Query, seconds: float) -> Found
         await asyncio.sleep(0)  # Each member can send thousands of rows.
     found = rows.found_in(parts.values())
     found.incomplete = [*incomplete, *found.incomplete, *_unlogged(node, parts, query.since_ns)]
+    # `last_ns` is shown as the end of the searched period. That is now, even if the newest record is older.
     found.last_ns = max(found.last_ns, node.store.wall_ns())
     return found
 
@@ -126,6 +127,7 @@ async def _ask(node: LocalNode, peer: Peer, query: Query, seconds: float) -> Fou
 
 
 async def _search_here(node: LocalNode, query: Query, seconds: float) -> Found:
+    # A device that the configuration declares writes to the file in this node's own `audit` block.
     devices = (each.with_file_of(node.audit_broker.blocks) for each in _devices(node.reading()))
     files = {each.path: _file(each) for each in devices if _file(each)}
     task = process.Task(query, node.node_id, files, time.monotonic() + seconds)
@@ -180,13 +182,16 @@ def _late_starts(node: LocalNode, parts: dict[str, Found], since_ns: int, founde
     with_records = [part for part in parts.values() if part.first_ns]
     oldest = min(with_records, key=lambda part: part.first_ns, default=Found())
     starts_with_cluster = oldest.first_ns <= founded_ns + SETUP_NS_MAX
+    # `enabled_ns` is set only if the oldest record is the test that a new device writes.
     starts_with_device = bool(oldest.enabled_ns)
     if oldest.first_ns > since_ns and (starts_with_device or starts_with_cluster):
         expected_ns = oldest.first_ns + SETUP_NS_MAX
+        # A search of all time lacks nothing if the log begins with the cluster. Otherwise, say where the log begins.
         is_whole_history = not since_ns and starts_with_cluster
         if not is_whole_history:
             yield f"There is no log before {to_second(oldest.first_ns)}."
     for name, part in sorted(parts.items()):
+        # A part without records that has a sentence in `incomplete`, such as that of a sealed member, is reported already.
         is_empty = not part.first_ns and not part.incomplete
         if part.first_ns > expected_ns:
             yield f"There is no log before {to_second(part.first_ns)} of node {name}, or of a node that it replaced."

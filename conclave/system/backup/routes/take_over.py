@@ -82,6 +82,7 @@ class TakeOverOperations:
     vault: Vault
     archives: Archives
 
+    # This read changes nothing. `writes=True` sends it to the leader, which runs the writers of the archives.
     @operation("take-over", read=True, writes=True, sudo=True, works=Works.ON_SECONDARY)
     async def read_take_over(self, ctx: RequestContext) -> Response:
         """Show the `effects` of a take-over, such as writes that are lost for good, and the `obstacles` to it."""
@@ -100,6 +101,7 @@ class TakeOverOperations:
             return Response(warnings=decision.obstacles or ["there is nothing to decide"])
         if body.id != decision.id:
             raise InvalidRequest(CHANGED)
+        # Only the secondaries' archive would show that one of them was promoted.
         if self.vault.role.archive in decision.unread and not body.force:
             raise InvalidRequest(UNGUARDED)
         # The lost writes may have revoked this client's rights. For claimed archives, `prepare` checks that.
@@ -114,6 +116,8 @@ class TakeOverOperations:
                 store_claim(step)
             for name, lack in decision.unread.items():
                 self._abandon(step, name, lack)
+            # `without` also ends the wait after a recovery, if no archive with lost writes is left. `is_resumed` stores the
+            # operator's word that no secondary was promoted.
             loss = read_loss(step.view).without(*decision.unread)
             store_loss(step.view, structs.replace(loss, is_resumed=loss.is_resumed or NO_SUCCESSOR in decision.effects))
             return Response()
@@ -163,6 +167,11 @@ class TakeOverOperations:
 
     async def _add_archive(self, decision: Decision, name: str, url: str, lack: Lack | None) -> None:
         """Read a paused archive, and add to the decision what taking it over would do."""
+        # the archive                                    goes into     writes are given up until
+        # is read; its last segment is this cluster's    `claimed`     the end of that segment
+        # is read; it is another cluster's, or empty     `claimed`     the end of `lack`, if there is one
+        # cannot be read; there is a `lack`              `unread`      the end of `lack`
+        # cannot be read; there is no `lack`             `obstacles`   -
         place = f'the archive "{name}" ({url})'
         date_ns = lack.date_ns if lack else 0  # the end of the writes that are given up; 0 if there are none
         try:

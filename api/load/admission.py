@@ -71,8 +71,12 @@ class Slices:
 
     def run(self, work: _Work) -> None:
         """Run work at once, or in a later iteration."""
+        # The work runs at once if a slice is open and the backlog has room. A slice stays open until its time is over, even
+        # into later iterations.
         is_open = perf_counter() < self.open_until
         is_full = len(self._backlog) >= SHORT_QUEUE
+        # Each iteration may begin one slice. It does so for a full backlog, too, although the work must wait: only `_begin`
+        # schedules `_next_iteration`, which runs the waiting work.
         if not self._has_begun and (is_full or not is_open):
             self.open_until = self._begin()
             is_open = True
@@ -170,7 +174,8 @@ class Admission:
         now = perf_counter()
         is_open = now < self.requests.open_until and len(self._reads) < SHORT_QUEUE
         if is_open and request.operation is _READ and len(self._connections) <= SHORT_QUEUE:
-            # The most frequent case needs no ticket: so few connections cannot make a queue of reads long.
+            # The most frequent case needs no ticket. A connection has one request in progress at a time, so these few
+            # connections cannot make a queue of reads long.
             self._handler.handle(request, done)
         elif request.path in ESSENTIAL_PATHS:
             self._essential.run(partial(self._handler.handle, request, done))

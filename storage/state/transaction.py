@@ -141,6 +141,8 @@ class Transaction:
         It is 0 if the caller must read the records: this transaction may see uncommitted ones, or records its reads.
         """
         overlay = self._overlay
+        # `overlay.versions` follows only committed changes. So it says nothing about this transaction's own changes, or about
+        # the proposed ones that a writable transaction sees.
         if self._reads is not None or self._changes:
             return 0
         version = 0
@@ -223,6 +225,7 @@ class Transaction:
         # still there, no search is needed.
         if changes.get(self._last_put) is not None:
             return True
+        # Otherwise, look for a record of the overlay that this transaction has not changed, and then for one that it has put.
         return self._overlay.has_records(prefix, uncommitted=self.is_writable, without=changes) or any(
             value is not None for value in changes.values()
         )
@@ -246,7 +249,7 @@ class Transaction:
     def followers(self) -> MutableMapping[bytes, Follower] | None:
         """Return the caches that follow the keys of a directory (`Overlay.followers`).
 
-        The result is None if there is no overlay, or if listings must be recorded.
+        The result is None while `record` runs, which must see each listing.
         """
         return self._overlay.followers if self._reads is None else None
 

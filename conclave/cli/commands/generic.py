@@ -168,7 +168,9 @@ def delete(call: Call) -> int:
     # The API reports success for a misspelt name, too. So `noting_absence` looks for the entry first, and warns afterwards.
     with doing(f"Error deleting {path}"), noting_absence(call, partial(missing_entry, path)):
         secret = call.client.delete(path, params)
+    # Every record of an auth method counts as a role here, except a user.
     is_role = path.startswith("auth/") and "/users/" not in path
+    # A response without a body has no request id. Its warnings have come in a header.
     has_only_warnings = secret is not None and not secret.request_id and not secret.data
     if is_role and has_only_warnings and not call.wants_advice:
         # Scripts expect Vault's output, which has no warnings here. The deletion of a user warns even in a script.

@@ -58,7 +58,7 @@ WRITTEN: workers have completed their writes.
 OWNED: the main process has the lock. A worker finds this only if that process has died, and the tail may be outdated.
 """
 
-_GRANT: Final = struct.Struct("=16sQQ48p")  # the device's tag, the file's device and inode, the label of the run
+_GRANT: Final = struct.Struct("=16sQQ48p")  # the audit device's tag, the file's `st_dev` and inode, the run's label
 _TAIL: Final = struct.Struct("=Q32s")
 _STATE_AT: Final = _GRANT.size + _TAIL.size
 _FLOCK: Final = struct.Struct("hhqqi4x")  # `struct flock` of fcntl(2): type, whence, start, length, pid
@@ -200,6 +200,8 @@ class SharedFile:
     def unlock(self, *, may_grant: bool) -> None:
         """Renew or revoke the grant, and release the lock."""
         slot = self.slot
+        # A grant needs a file that workers may append to now; otherwise `shareable_id` is None. A chained device also needs a
+        # run for them to continue, whose tail goes into the slot. Between two runs, `position` is None.
         file_id = self._file.shareable_id() if may_grant else None
         if file_id is not None and self._chain is None:
             slot.grant(self._tag, file_id, b"")

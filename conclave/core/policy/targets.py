@@ -41,7 +41,8 @@ class Fold(Struct, frozen=True):
 
     def __call__(self, segment: str) -> str:
         """Return the normal spelling of the segment."""
-        # `normalize` may trim the ends of a name. An "x" stands in for the other segments, so that it trims only there.
+        # `normalize` may trim the two ends of a whole name, but must not trim a segment where others adjoin it. So an "x"
+        # stands in for those: the middle segment " B " is normalised as "x/ B /x", and both stand-ins are cut off again.
         before = "" if self.is_first else "x/"
         after = "" if self.is_last else "/x"
         name = self.normalize(before + segment + after)
@@ -60,14 +61,14 @@ class Target(Struct, frozen=True):
         folds: by the index of each segment that has other spellings. A rule may use any of them.
         names: by the index of each segment of a placeholder, the placeholder's whole value.
         starts: the index of the first segment of each placeholder.
-        needs_sudo: whether this route does.
+        needs_sudo: whether this route needs sudo.
         literals: the indexes of segments that single out this route from a wider one: "auth" in `sys/mounts/auth/NAME`,
             which the handler of all mounts serves.
         others: returns the targets of the same request at the engine's other routes.
         other_starts: prefixes of the paths of `others`, in every spelling; empty if they are unknown. If no rule could deny
             a path with such a prefix, `others` need not be called.
-        listing: the operation on a path that ends in a slash.
-        operation: what the request counts as at this route, if that differs, as for an included write.
+        listing: LIST or SCAN, if the path ends in a slash.
+        operation: what the request counts as at this route, as for an included write; None: its own.
 
     Only the targets that `others` returns have the remaining attributes. One of those targets may be an *included write*,
     which the request causes at another route: kv's `rotate/a` writes `data/a`.
@@ -78,6 +79,9 @@ class Target(Struct, frozen=True):
         is_singleton: whether the path itself names an object that can be read, such as `ssh/config/ca`.
         twin: another operation that is the same request here: a read and an update can fetch the same credentials.
     """
+
+    # For the path `identity/group/name/leads` at the route `group/name/{name}`, `names` is {3: "leads"}, and `starts` is
+    # {"name": 3}. A name with a slash has several segments: "a/b" in that place would give `names` {3: "a/b", 4: "a/b"}.
 
     path: str
     folds: Mapping[int, Fold] = {}
@@ -149,7 +153,7 @@ class Target(Struct, frozen=True):
         counts = dict.fromkeys(self.names.values(), 0)
         for index, name in self.names.items():
             if index == len(segments) - 1 and rule_path.endswith("*"):
-                counts[name] += len(segments[index]) - 1
+                counts[name] += len(segments[index]) - 1  # without the `*`
             elif index < len(segments) and segments[index] != "+":
                 counts[name] += len(segments[index]) + 1
         return counts

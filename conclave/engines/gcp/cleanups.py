@@ -134,10 +134,13 @@ async def _run(ctx: MountContext, task: str, cleanup: Cleanup) -> None:
     access = await ctx.atomically(access_of)
     wanted = await wanted_roles(ctx.storage, cleanup.email)  # The lock keeps other changes of this account out.
     google = Google(ctx, access)
+    # From `repeat_ns` on, a role or an account that Google does not show is really absent. With the default of 0, that holds
+    # for the first run. Even the last run is retried if it fails.
     is_last_run = ctx.now_ns >= cleanup.repeat_ns
     failures = []
 
-    # First the roles. An account that stays keeps those that its records still want.
+    # First the roles. A cleanup with a `project` deletes the account, so all its roles go. Otherwise the account stays, and
+    # keeps the roles that stored static accounts still want.
     change = Change(google, cleanup.email)
     bindings = without(cleanup.bindings, {} if cleanup.project else wanted)
     try:
@@ -157,6 +160,8 @@ async def _run(ctx: MountContext, task: str, cleanup: Cleanup) -> None:
         except RequestError as error:
             failures.append(error)
 
+    # `confirmed` has only the roles that this run has found in a policy and removed. So a run without failures can leave
+    # work, too: the roles and the account that Google has not shown. The run at `repeat_ns` looks for them again.
     rest = structs.replace(cleanup, bindings=without(bindings, change.confirmed), is_deleted=is_deleted)
     if failures:
         await ctx.atomically(lambda step: step.storage.put(task, rest))

@@ -79,6 +79,8 @@ class KeyOptions(Struct):
 class IssuingOperations(Engine):
     """The paths that generate secrets, and their leases."""
 
+    # A read of these paths generates a secret, too. So it has `writes=True`, and runs on the leader like an update.
+
     @operation("token/{name}", read=True, update=True, writes=True)
     @operation("roleset/{name}/token", read=True, update=True, writes=True)
     @hints(title="Generate an access token")
@@ -149,7 +151,8 @@ def _account(ctx: Context, path: str, secret_type: str) -> Account:
 async def _is_account_deleted(ctx: Context, held: KeyLease) -> bool:
     """Tell whether the mount has deleted the service account of a key, so that Google's 403 means that the key is gone."""
     # The mount deletes only the accounts of rolesets: in a cleanup task, after the roleset is deleted or has a new account.
-    # An imported lease of an unknown account has no version, so nothing shows that its account was replaced.
+    # New roles also give a roleset a new account, so another version always means another account. An imported lease of an
+    # unknown account has no version, so nothing shows that its account was replaced.
     account = ctx.storage.get(held.owner, Account)
     is_replaced = bool(held.version) and (account is None or account.version != held.version)
     return held.owner.startswith(ROLESET) and is_replaced and not await awaits_deletion(ctx.storage, held.key.account)

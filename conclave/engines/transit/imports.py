@@ -115,6 +115,7 @@ class ImportOperations(Engine):
 
     type = "transit-imports"
 
+    # The first read creates the wrapping key. So this read has `writes=True`, and runs on the leader.
     @operation("wrapping_key", read=True, writes=True)
     async def read_wrapping_key(self, ctx: Context) -> Step:
         """Show the public key for wrapping keys to import."""
@@ -133,6 +134,7 @@ class ImportOperations(Engine):
 
         return show
 
+    # The key does not exist yet. With `belongs_to=""`, the web interface does not offer this as an action on a listed key.
     @operation("keys/{name}/import", update=Import)
     @hints(title="Import a key", belongs_to="")
     async def import_key(self, ctx: Context, name: str, body: Import) -> Step:
@@ -155,9 +157,10 @@ class ImportOperations(Engine):
                 is_imported=True,
                 allows_rotation=body.allow_rotation,
                 auto_rotate_period_seconds=body.auto_rotate_period,
+                # Without this, derived Ed25519 keys would be computed by an older scheme of Conclave (`keyset.py`).
                 derives_like_vault=body.derived,
             )
-            keep(step, key)
+            keep(step, key)  # This stores the key, and schedules its rotation.
             return Response()
 
         return add
@@ -228,7 +231,7 @@ def _imported(ctx: Context, name: str) -> Key:
         raise InvalidReference(f"no key found with name {name}; to import a new key, use the import/ endpoint")
     if not key.is_imported:
         raise InvalidRequest("the import_version endpoint can only be used with an imported key")
-    return keyset.checked(key)
+    return keyset.checked(key)  # This rejects a soft-deleted key.
 
 
 def _completed(key: Key, number: int, version: KeyVersion) -> Key:
@@ -262,6 +265,7 @@ async def _received(ctx: Context, kind: KeyType, body: KeyMaterial) -> KeyVersio
     def unwrap_and_check() -> tuple[bytes, str]:
         key = _unwrapped(wrapping_key, algorithm, sealed)
         try:
+            # This checks that the key fits its type, and returns its public half; "" for a symmetric key.
             public_text = primitives.check_kept(kind, key)
         except ValueError as error:
             raise InvalidRequest(f"error importing key: {error}") from None

@@ -78,6 +78,7 @@ async def _rotation(ctx: MountContext, name: str, reference: str = "") -> Step:
         key = _rotatable(step, name)  # Other requests may have changed it while the version was prepared.
         if (key.type, key.key_size) != (before.type, before.key_size):
             raise InvalidRequest("the key was replaced meanwhile; try again")
+        # `is_imported` describes only the latest version. Once it is False, `import_version` rejects the key.
         key = msgspec.structs.replace(key.with_version(new_version(step)), is_imported=False)
         keep(step, key)
         step.emit("transit/rotate", f"keys/{name}", name=name, latest_version=key.latest_version)

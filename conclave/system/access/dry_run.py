@@ -100,8 +100,9 @@ def _changed_rules(old: Policy, new: Policy) -> list[Rule]:
     """Return the rules that only one of the policies has. A rule that has just moved to another line is the same."""
 
     def key_of(policy: Policy, rule: Rule) -> tuple[bytes, bool]:
-        is_granted = policy.grant is not None and rule in policy.grant.rules
-        return json.encode(structs.replace(rule, line=0), order="deterministic"), is_granted
+        # A grant's rule hides no wider rule, while a written one does. So the two differ even if they have the same content.
+        is_of_grant = policy.grant is not None and rule in policy.grant.rules
+        return json.encode(structs.replace(rule, line=0), order="deterministic"), is_of_grant
 
     before = {key_of(old, rule): rule for rule in old.all_rules}
     after = {key_of(new, rule): rule for rule in new.all_rules}
@@ -117,7 +118,7 @@ async def _denied(
     for sentence in found.incomplete:
         reader.note(sentence)
     here = reader.view.namespace
-    paths = {rule.path for rule in changed}
+    changed_paths = {rule.path for rule in changed}
     denied = []
     async for row in cooperatively(found.rows, PIECE):
         if row.token_namespace_id != here.id:  # The token has another namespace's policy of the same name.
@@ -131,12 +132,17 @@ async def _denied(
         before = Judge(reader, request).decide(holder)
         after = Judge(reader, request, replaced={policy.name: policy}).decide(holder)
         old_result = result_of(before)
-        result = result_of(after)
-        # The search does not return a request's fields. So if a changed rule takes part in the decision, and the deciding
-        # rules have conditions on fields, the request is reported even if its result stays the same.
-        has_new_rule = any(rule.path in paths for rule in (*before.deciding, *after.deciding))
-        is_doubtful = has_new_rule and _has_conditions(reader, policy, after)
-        may_be_stopped = is_doubtful or result not in ("allow", old_result)
+        new_result = result_of(after)
+        # A result is "allow", "approval", "conditional" or "deny". The search does not return a request's fields. So a result
+        # is *doubtful* if a changed rule takes part in the decision, and the deciding rules have conditions on fields.
+        #
+        #   old result   new result               reported
+        #   "deny"       any                      never
+        #   any other    "allow", or the same     only if doubtful; "allow" is then shown as "depends on its fields"
+        #   any other    another, not "allow"     always
+        has_changed_rule = any(rule.path in changed_paths for rule in (*before.deciding, *after.deciding))
+        is_doubtful = has_changed_rule and _has_conditions(reader, policy, after)
+        may_be_stopped = is_doubtful or new_result not in ("allow", old_result)
         if old_result != "deny" and may_be_stopped:
             denied.append(
                 {
@@ -145,7 +151,7 @@ async def _denied(
                     "path": request.path,
                     "count": row.count,
                     "time": rfc3339(row.time_ns),
-                    "result": _RESULTS.get(result, _RESULTS["conditional"]),
+                    "result": _RESULTS.get(new_result, _RESULTS["conditional"]),
                 }
             )
     return denied

@@ -90,6 +90,7 @@ class AuditOperations:
     def list_devices(self, ctx: RequestContext) -> Response:
         """List the audit devices."""
         devices = {device.path: _describe(device) for device in _table(ctx).all()}
+        # With `is_doubled`, each key of `data` is repeated at the top level of the response.
         return Response(devices, is_doubled=True)
 
     @operation("audit/{path...}", update=EnableAudit, sudo=True)
@@ -149,6 +150,7 @@ class AuditOperations:
         _table(ctx).remove(name)
         return Response()
 
+    # This update changes nothing. With `writes=False`, it need not run on the leader.
     @operation("audit-hash/{path...}", update=HashInput, writes=False)
     @hints(title="Hash a value", belongs_to="audit")
     def hash_input(self, ctx: RequestContext, path: str, body: HashInput) -> Response:
@@ -160,6 +162,8 @@ class AuditOperations:
             raise InvalidRequest(f'unknown audit backend "{path.strip("/")}/"')
         return Response({"hash": hasher(device.key)(body.input)}, is_doubled=True)
 
+    # The next two routes verify the chain. With `WITHOUT_CHECKPOINT`, their own audit records cause no new checkpoint.
+
     @operation("audit-chain", read=True, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Checkpoints of chained audit logs")
     def read_checkpoints(self, ctx: RequestContext) -> Response:
@@ -168,6 +172,7 @@ class AuditOperations:
         known = [*_checkpoints(ctx).all(), *self.lifecycle.vault.audit_chains.of_files()]
         latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.progress))}
         shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
+        # The committed keyring comes first, because the view's keyring may have an epoch that a rotation has only proposed.
         ends_ns = epoch_ends_ns(self.lifecycle.vault.committed_keyring or ctx.view.barrier.keyring)
         return Response({"checkpoints": shown, "epoch_ends_ns": ends_ns})
 

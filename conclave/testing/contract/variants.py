@@ -67,7 +67,8 @@ def spellings_of_name(name: str) -> list[str]:
         f"{name}/",
         name.replace(":", "-"),
     ]
-    # For a serial number or a version, `decisions.py` uses only the last two spellings of the result.
+    # The order matters. For the serial number and the version in `NAMES`, `decisions.py` tries only the last two spellings
+    # of the result: "0a-0b" and "00a:0b" for "0a:0b", and "7/" and "07" for "7".
     if name[:1].isdigit():
         found.append(f"0{name}")
     return [each for each in dict.fromkeys(found) if each != name]

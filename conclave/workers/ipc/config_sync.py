@@ -42,8 +42,9 @@ class VaultRules(Struct, frozen=True):
     default_lease_ttl_seconds: int
     max_lease_ttl_seconds: int
     records_uses: bool = False  # whether reads of secrets and uses of roles are recorded
-    # The lowest protocol that a member may run; 0 if the worker may not serve. A version below this program's `PROTOCOL` can
-    # rise at any time, so a worker then leaves requests that depend on it to the main process.
+    # The lowest protocol that a member may run; 0 if the worker may not serve. During an upgrade, it is below this program's
+    # `PROTOCOL`, and can rise at any time. So a worker relies on it only if it equals `PROTOCOL`. Otherwise the worker leaves
+    # each request that asks for the cluster's version to the main process.
     cluster_version: int = 0
     leader_address: str = ""  # empty if no leader is known
     engine_ids: frozenset[tuple[bool, str]] = frozenset()  # `is_auth` and key of each engine to import

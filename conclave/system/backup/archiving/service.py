@@ -141,12 +141,16 @@ class Archives:
         """
         vault = self._vault
         writer = self.archiver.writers.get(name) if self.archiver else None
+        # A writer's `lack` says which segments of its archive have lost writes; it is None if it has found none.
         if writer is None or writer.lack is None or ctx.token_record is OPERATION_TOKEN:
             return
-        lack = writer.lack  # says where this archive has the lost writes
+        lack = writer.lack
+        # Only lost writes that stop the cluster need the check. Those that `raft recover` has lost do not stop it. So this
+        # asks which state the cluster would have with the lost writes of this archive alone (`core/state/loss.py`).
         loss_in_this_archive = structs.replace(vault.role_gate.loss, lacks={name: lack})
         if loss_in_this_archive.state is State.STOPPED:
-            if not vault.role_gate.loss.served_until_ns:  # It is unknown when the cluster accepted its last write.
+            # 0 means that the time of the cluster's last write is unknown, because it served requests before it stopped.
+            if not vault.role_gate.loss.served_until_ns:
                 raise InvalidRequest(NEEDS_SHARES.format("the cluster has served on its old state"))
             try:
                 async with asyncio.timeout(CHECK_SECONDS_MAX):

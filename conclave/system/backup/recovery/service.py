@@ -62,6 +62,7 @@ class Recovery(Engine):
         """Return the plan with `read` or `recover` as its handler; this implements `Services.plan_for_snapshot`."""
         assert request.snapshot is not None, "the planner has checked that"
         handler = "recover" if request.operation is Operation.RECOVER else "read"
+        # With `is_granted`, a token needs no rule for the path, but a `deny` still applies.
         is_granted = request.operation is Operation.READ and request.path == _FILTERED_BY_POLICIES
         # With `writes`, even a read goes to the leader, which alone has loaded snapshots. With `calls_outside`, a standby
         # waits for the leader's response until the request's deadline.
@@ -95,7 +96,9 @@ class Recovery(Engine):
                 table = METHODS if is_auth_path(path) else MOUNTS
                 raise InvalidRequest(f'nothing is mounted for "{path}"; enable a mount, or recover {table}PATH')
             await ctx.view.load_engines([ctx.location.mount])
+            # `past` is the snapshot's state. The source has the request's own path, unless the client has named another one.
             source = await find_source(ctx, past)
+            # The path tells what is recovered: a mount or an auth method, one record or secret, or with a slash, a folder.
             if path.startswith((MOUNTS, METHODS)):
                 return await self._mounts.recover(ctx, source, snapshot, has_time)
             if path.endswith("/") != source.request.path.endswith("/"):
@@ -103,6 +106,7 @@ class Recovery(Engine):
             if not path.endswith("/"):
                 if route := route_of(live_target(ctx)):  # a record in `Engine.recoverable`, such as a policy or a role
                     return await recover_record(self._vault, ctx, source, route)
+                # `recover_secret` returns the request's last step, and `conclude` runs it now, while the snapshot is in use.
                 return await ctx.conclude(recover_secret(ctx, source))
             after = convert_fields(Continuation, ctx.request.query).after
             return await recover_folder(ctx, source, self._vault.execution, after, has_time)
@@ -125,6 +129,7 @@ def _only_shows_records(engine: Engine, declared: Declaration) -> bool:
     """Tell whether a read or list may run on a snapshot."""
     if declared.writes or declared.calls_outside:
         return False
+    # The engine must allow the route: it shows a record that can be recovered, or its pattern is in `snapshot_reads`.
     if any(each.is_shown_by(declared) for each in engine.recoverable):
         return True
     return any(matches_glob(each, declared.pattern) for each in engine.snapshot_reads)

@@ -46,6 +46,10 @@ class TlsOperations:
     node: CoreNode
     provided: Provided
 
+    # A DR secondary serves all these routes (`ON_SECONDARY`), because the CA is a local record, which is not replicated.
+    # With `applies_locally`, a standby applies the write to its own state before it responds.
+    # With `IGNORING_HEADER`, the request's namespace header is ignored.
+
     @operation(
         "tls/ca", read=True, authenticated=False, while_sealed=True, works=Works.ON_SECONDARY | Works.IGNORING_HEADER
     )
@@ -95,10 +99,12 @@ class TlsOperations:
         return self._store(ctx, structs.replace(record, active=record.next, next=None))
 
     def _read(self, ctx: RequestContext) -> ListenerCa | None:
+        # The record has the CA's private key, so the root key encrypts it. `serving_keys` has that key.
         return read_listener_ca(ctx.view, self.node.serving_keys())
 
     def _store(self, ctx: RequestContext, record: ListenerCa) -> Response:
-        # A cluster stops if its archive has writes that it lacks. Those may have revoked any ordinary token.
+        # This has an effect only in a *stopped* cluster, whose archive has writes that its state lacks. Those writes may have
+        # revoked any ordinary token, so only a DR operation token may then change the CA.
         require_trusted_token(ctx.view, ctx.token_record)
         store_listener_ca(ctx.view, self.node.serving_keys(), record)
         return _shown(record)

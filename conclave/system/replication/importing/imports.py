@@ -204,6 +204,8 @@ class ImportJob:
             router_of=new_router,
             namespace_keys={namespace_id: own.key for namespace_id, own in header.namespace_keys.items()},
         )
+        # The importers convert all dates with the present offset between the cluster's time and the wall clock. This makes
+        # that offset hold for all earlier times in the copy.
         note_import(view)
         run = Import(header, Source(spool), scratch, view, pipeline.runtime)
         run.audit_rules = self._audit_rules
@@ -239,6 +241,7 @@ class ImportJob:
     async def _import(self, header: import_stream.Header, spool: Spool) -> dict[str, Any]:
         self._require_active()
         with replacing_state(self._vault, reason=IMPORTING, broken_off=BROKEN_OFF) as staging:
+            # The log is frozen now. Earlier writes must be applied before the state is copied, or the swap would drop them.
             await staging.settle()
             scratch, report = await self._translate(header, spool)
             await self._commit(scratch, staging)
@@ -258,6 +261,7 @@ class ImportJob:
         self._require_space(2 * size_bytes)  # in the log, and beside the live state
         self.progress = lambda: Progress("committing", self._staged_count, count)
         staging.before_swap = self._begin_swap
+        # `own` is for the local records that a restore takes over from the live state. The copy has them already.
         await staging.run(portions_of(self._chunks_of(scratch), own={}))
 
     async def _chunks_of(self, scratch: Scratch) -> AsyncIterator[Pairs]:

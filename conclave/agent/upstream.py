@@ -187,6 +187,7 @@ class Upstream:
             has_events = head.header("content-type").startswith(EVENT_STREAM)
             if head.status == http.client.SWITCHING_PROTOCOLS:
                 return True
+            # `may_be_stream` rules out errors, web pages and whole documents, which must be read and checked.
             return (is_endless or has_events) and may_be_stream(head)
 
         try:
@@ -201,6 +202,7 @@ class Upstream:
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
         if request.target.startswith("/v1/"):
+            # This raises `Intercepted` for a response that is not the API's, such as the web page of an HTTP proxy.
             check_origin(sent, reply, may_be_raw=request.may_be_raw)
         if reply.stream and is_endless:
             reply.stream.sock.settimeout(None)

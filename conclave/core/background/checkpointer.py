@@ -186,10 +186,11 @@ class Checkpointer(Keeper):
     def _due(self) -> list[Checkpoint]:
         if self._node.role.is_secondary:  # A demoted primary's last checkpoints wait for its next promotion.
             return []
+        # Workers add records to the same runs. Count those first, so that the checkpoints include them.
         self._broker.follow_workers()
         now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
-        # This also drops the entries of runs that are no longer remembered.
+        # Rebuilding `_committed` also drops the runs that are neither running nor in `_ended`.
         self._committed = {each.run: self._committed.get(each.run, _NO_PROGRESS) for each in known}
         return [each for each in known if each.progress > self._committed[each.run]]
 

@@ -57,6 +57,8 @@ class LocalOperations:
         try:
             await node.replica.read_barrier()
         except NoQuorum, NotLeader:
+            # `redirect_address` is set only on an external store, if the leader is alive but this node has no connection to
+            # it. `BY_REDIRECT` marks the operations that mean the same on every node, so that the leader can serve them.
             is_redirectable = plan.declaration is not None and Works.BY_REDIRECT in plan.declaration.works
             if is_redirectable and node.peers.redirect_address:
                 raise self._writes.redirect(request) from None
@@ -70,11 +72,14 @@ class LocalOperations:
             node.store.gate.hold(changed.set)
             await changed.wait()
         plan, routed, view = self._route(request)  # again, because the state may have changed during the waits
+        # Routes with `Works.ON_UNCHECKED_STATE` are always admitted. The others are rejected if the state has a fault, but
+        # are served while it is only being checked.
         if not node.store.gate.admits(routed, node.pipeline.planner.places):
-            node.store.gate.require_intact()  # This rejects a state with a fault, but not one that is only being checked.
+            node.store.gate.require_intact()
         try:
             result = node.pipeline.serve(plan, routed, view, audit)
         except NeedsLeader:  # as for a token with a use limit, because counting a use is a write
+            # Only an operation with `counts_uses` accepts such a token.
             if plan.declaration is None or not plan.declaration.counts_uses:
                 raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
             result = await self._after_the_leader(plan, request)
@@ -96,6 +101,7 @@ class LocalOperations:
         if isinstance(outcome, RequestError):
             raise outcome
         plan, routed, view = self._route(request)
+        # The leader has admitted the request, so this node only runs the handler: `perform` neither authorizes nor audits.
         return self._node.pipeline.perform(plan, routed, view, token=None)
 
     def _route(self, request: Request) -> tuple[Plan, Request, StateView]:

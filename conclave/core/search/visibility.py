@@ -14,7 +14,7 @@ its *area*.
 Every decision is the `Acl`'s. But one decision stands for many paths: the rules divide the sorted names of a folder into a
 few *zones*, and all names in a zone match the same rules. So the work depends on the rules, hardly on the number of secrets.
 For example, a single rule for `db*` gives three zones: the names before "db", those that start with "db", and those after
-them. The zones come from `rule_tree.py`, where a `Branch` holds the rules that go on below one folder.
+them.
 
 A deep path needs many decisions. So some methods are generators that yield between *steps*, where their caller can let other
 requests run.
@@ -49,6 +49,11 @@ class Access(NamedTuple):
 _NO_ACCESS: Final = Access(Detail.NOTHING, Detail.NOTHING)
 
 
+# The zones come from `rule_tree.py`, where a `Branch` holds the rules that go on below one folder. It has:
+#
+# * `bounds`: the sorted paths, relative to the folder, at which a new zone starts;
+# * `granted`: the names in the folder that granting rules spell out, such as "db" for `db` or `db*`;
+# * `toward_wildcard`: the names that lead to a granting rule with `+` as a folder, and that "+" itself.
 class _Folder:
     """A known folder. It stands for all folders in its zone.
 
@@ -73,7 +78,8 @@ class _Folder:
         self.folders: dict[int, _Place] = {}
 
     def zone_of(self, path: str) -> int:
-        """Return a number for the zone of a path that is relative to this folder: the count of the bounds up to that path."""
+        """Return a number for the zone of a path that is relative to this folder."""
+        # The number counts the bounds up to the path. Two paths get the same one only if no branch has a bound between them.
         return sum(bisect_right(branch.bounds, path) for branch in self.branches)
 
     def end_of_zone(self, path: str) -> str:
@@ -217,6 +223,7 @@ class Visibility:
             zone = folder.zone_of(path[offset:])
             slash = path.find("/", offset)
             name = path[offset:] if slash < 0 else path[offset:slash]
+            # This is needed even if `name` is a secret: the access below the zone's subfolders decides where the run ends.
             below = self._folder_in(folder, zone, name)
             if slash < 0 or not isinstance(below, _Folder):
                 break
@@ -224,7 +231,8 @@ class Visibility:
             offset = slash + 1
         secret = self._secret_in(folder, zone, name)
         bound = folder.end_of_zone(path[offset:])
-        # `end` is the first path after the zone. The last zone ends with its folder; at the top, `end` is then empty.
+        # `end` is the first path after the zone. The last zone has no bound, and ends with its folder: the `successor` of
+        # "a/" is "a0", which follows all paths below "a/". For the top folder, it is empty, and no entry follows the zone.
         end = path[:offset] + bound if bound else successor(path[:offset])
         stop = bisect_left(entries, end, start, key=path_of) if end else len(entries)
         if below == secret:  # The zone's subfolders have the same access as its secrets.
@@ -251,6 +259,7 @@ class Visibility:
         folder = self._known_folder(f"{parent.path}{name}/", descend(parent.branches, f"{name}/"), parent.scanned)
         if folder.branches:
             return folder
+        # No rule spells out a name below this folder. So without a listing, the token knows no name there.
         if folder.listed is Detail.NOTHING:
             return _NO_ACCESS
         # No rule goes on, so all deeper folders are alike. This one may still differ, by a rule for exactly its own path.

@@ -40,6 +40,8 @@ class GcpImporter(Importer):
                 import_access(ctx, record, record.text("CredentialsRaw"), {})
                 is_disabled = record.flag("disable_automated_rotation")
                 ctx.storage.put("config", Config(record.seconds("TTL"), record.seconds("MaxTTL"), is_disabled))
+        # `ctx.item` takes the object's API path, the heading under which the report counts it, and the source's record. The
+        # report names the record's fields that have a value but were not read, unless `record.ignore` drops them on purpose.
         for kind, counted in ((ROLESET, "gcp_rolesets"), (STATIC, "gcp_static_accounts")):
             for name, record in ctx.source.records(f"{kind}/"):
                 with ctx.item(f"{kind}/{name}", counted, record):
@@ -125,8 +127,11 @@ def _import_removal(ctx: ImportContext, kind: str, entry: Record) -> None:
         return
     identity = entry.child("Id" if kind == "account" else "AccountId")
     email = identity.text("EmailOrId")
+    # Only a roleset has `AccountId` (see `_account`). A static account is protected later: a cleanup that keeps the
+    # service account also keeps the roles that static accounts give it.
     if any(owner.child("AccountId").text("EmailOrId") == email for owner in owners):
         return
+    # A cleanup with a `project` deletes the service account. One without it only removes the roles in `bindings`.
     if kind == "account":
         cleanup = cleanups.Cleanup(email, bindings={}, project=identity.text("Project"))
     else:

@@ -55,6 +55,7 @@ USER_ATTRIBUTES: Final = {"openldap": "cn", "racf": "racfid", "ad": "userPrincip
 """By schema, the attribute that holds a user's name."""
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}|\d+(\.\d+){1,31}")
 _NOT_SHOWN: Final = (*SECRET_FIELDS, "only_shown")  # A read shows the fields within `only_shown` instead.
+# The engine does use one of these: `_store_config` passes `disable_automated_rotation` on to the schedule.
 ONLY_SHOWN: Final[dict[str, Any]] = {
     "anonymous_group_search": False,
     "case_sensitive_names": False,
@@ -113,6 +114,9 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
     def settings(self, now_ns: int) -> DirectorySettings:
         """Return how to connect and log in."""
         user = f"{self.binddn}@{self.upndomain}" if self.binddn and self.upndomain else self.binddn
+        # Logins try `bindpass`, then the next password of an unfinished rotation, and for a while the one before the last
+        # rotation. With a next password, `bindpass` may be wrong. `is_unsure` then makes logins take turns, because parallel
+        # failures could lock the account.
         passwords = self.bind_passwords(now_ns)
         return replace(self.connection(), user=user, passwords=passwords, is_unsure=bool(self.next_password))
 
@@ -156,6 +160,7 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
 class WriteConfig(ScheduleFields):
     """The fields of `config`; those that are not sent stay as they are."""
 
+    # For policies only: a rule that denies a DN denies it in upper and lower case. The handler gets it as it was sent.
     binddn: Annotated[
         str | None, Meta(description="The DN with which the engine logs in."), normalized(str.lower, only_denies=True)
     ] = None
@@ -223,6 +228,8 @@ class ConfigOperations(Engine):
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
         """Set or change the connection to the directory, without testing it."""
         before = ctx.storage.get("config", Config) or Config()
+        # `with_default_tls` turns on an omitted `starttls` if a new remote host would get passwords in clear. `write` drops
+        # an outdated `bindpass`, or tests one that would replace a rotated password. It then calls `_store_config`.
         return ROOT_ROTATION.write(ctx, before.with_default_tls(body), self._store_config)
 
     def check_account(self, ctx: Context, config: Config) -> None:
@@ -241,8 +248,11 @@ class ConfigOperations(Engine):
         if is_clear and (config.certificate or config.client_tls_cert):
             ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
         self.check_account(ctx, config)
+        # `storing` keeps a rotated password as a second one, if no login could prove the new `bindpass`.
         with ROOT_ROTATION.storing(ctx, body):
             ctx.storage.put("config", config)
+        # `save` stores the schedule of rotations. `schedule` plans the work that a rotation has left: finishing it, or
+        # erasing the former password. Both read the new configuration, so they come after the `put`.
         ROOT_ROTATION.save(ctx, body, is_disabled=config.only_shown.get("disable_automated_rotation", False))
         ROOT_ROTATION.schedule(ctx)
         return Response()

@@ -65,7 +65,7 @@ def _require_empty_directory(settings: AnyStorage) -> None:
 async def write(config: MigrationConfig, records: AsyncIterator[Pairs], time_ns: int, in_flight_max: int) -> str:
     """Found a cluster with these records, and return the id of its node. After a failure, the destination is empty again.
 
-    `time_ns` is the cluster's time of the records. It and `in_flight_max` are passed on to `found_with`.
+    `time_ns` is the cluster's time of the records. `in_flight_max` limits the log entries in flight.
 
     Raises:
         MigrationFailed: it has failed.
@@ -78,7 +78,7 @@ async def write(config: MigrationConfig, records: AsyncIterator[Pairs], time_ns:
             stack.callback(storage.close)
             machine = new_machine(Overlay(storage.state))
             stack.push_async_callback(machine.stop)
-            # The function authenticates records for a checkpoint. It accepts none: only an unsealed node writes checkpoints.
+            # The lambda authenticates records for a checkpoint. It accepts none: only an unsealed node writes checkpoints.
             node = storage.new_node(machine, lambda _index, _pairs: False)
             machine.connect(node)
             machine.start()
@@ -106,6 +106,7 @@ def _addresses(config: MigrationConfig) -> Addresses:
 
 
 def _remove_data(directory: Path | None) -> None:
+    # An external store has no directory, and needs no removal: an interrupted `found_with` leaves it uninitialised.
     if directory is not None:
         for name in ("state", "log"):  # The identity in the log goes last; it marks the directory as unfinished.
             shutil.rmtree(directory / name)

@@ -85,14 +85,17 @@ class NamespaceShares:
         Args:
             created: the new unseal key and its shares.
             share: the last share that was entered.
-            nonce: the one that came with that share. In a verification, it differs from the ceremony's own nonce.
+            nonce: the one that came with that share.
             complete: the response to that share.
             sender: fields that are stored with the response, and reserve it for this client.
         """
         assert ctx.attempt is not None, "only the leader runs ceremonies"
         numbers = created.config
         rekey = self.ceremony(ctx.view)
+        # A ceremony may end with a *verification*, in which a quorum of the new shares is entered under another nonce. So
+        # `nonce` may differ from the ceremony's own. That one is empty or different once the ceremony is cancelled.
         ceremony_nonce = rekey.nonce
+        # `new_key` generates the namespace's next encryption key, and sends it to the members before `store` commits it.
         async with self._rotation.new_key(ctx.attempt.leadership, ctx.view.namespace.id) as new_key:
 
             def store(context: Context) -> Response:
@@ -100,6 +103,8 @@ class NamespaceShares:
                 is_cancelled = not ceremony_nonce or self.ceremony(inner.view).nonce != ceremony_nonce
                 if is_cancelled:
                     raise InvalidRequest(NOT_STARTED)
+                # First the seal gets the public key of the new unseal key. `new_key.store` then wraps all keys of the
+                # namespace for that public key, the `earlier` ones and the new one. So only the new shares open them.
                 seal = with_public_key(seal_of(inner.view), created.key, new_key.earlier)
                 new_key.store(
                     inner.view, structs.replace(seal, shares=numbers.secret_shares, threshold=numbers.secret_threshold)
@@ -110,6 +115,7 @@ class NamespaceShares:
                 inner.view.root.area(AREA_NAMESPACES).put(REKEY_RESULTS + inner.view.namespace.id, wrapped)
                 return complete
 
+            # `conclude` runs `store` as the request's last step, and waits for its commit.
             response = await ctx.conclude(store)
             rekey.finish(ceremony_nonce)
         return response

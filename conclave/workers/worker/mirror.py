@@ -95,6 +95,7 @@ class Mirror:
             if is_opening:
                 self._failed_at = (status.epoch, status.durable_index)
             self.close()
+        # A mirror that has closed is at -1, so the result is then False.
         return self._position >= status.end
 
     def _open(self, status: Status) -> None:
@@ -102,6 +103,7 @@ class Mirror:
         self._state = self._open_state()
         self.overlay.reload(self._state)
         self._epoch = status.epoch
+        # `status.start` is the ring's position of the oldest entries that LMDB lacks. `status.end` is that after the newest.
         self._position = status.start
 
     def _apply(self, end: int) -> None:
@@ -162,7 +164,9 @@ class Mirror:
         if self._state is None:  # `follow` has closed the mirror.
             return False
         state_index, _ = self._state.applied
-        # An environment that a snapshot has replaced lacks the job. The page may show the new index before the new epoch.
+        # LMDB must have the job's entries, which the overlay has dropped. It may lack them after a snapshot: the page may
+        # show the new durable index before the new epoch, while this mirror still reads the replaced environment.
+        # LMDB must not be ahead of the overlay either, as it is if `follow` has stopped at its limit of entries.
         return job.applied.index <= state_index <= self.overlay.applied_index
 
     def close(self) -> None:

@@ -96,6 +96,8 @@ async def doubt_about(reader: Reader, found: Object) -> str:
     is_whole_mount = not found.name
     if is_whole_mount:
         return ""
+    # The path is also looked up as a folder, to notice a missing last slash. `exists` is None if that is unknown, or if the
+    # client may not know. `doubt` is a sentence if the path may be a mistake, and else empty.
     as_folder = await object_of(reader, api_path.removesuffix("/") + "/")
     seen = as_folder if found.is_folder else await object_of(reader, api_path)
     if seen.exists:

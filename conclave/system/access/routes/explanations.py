@@ -1,11 +1,7 @@
 """sys/policies/explain: why a request is allowed or denied. Vault and OpenBao lack it.
 
 `system/access/policies/explain.py` has the reasoning; this module finds the policies of a token, a person, or a list of
-names.
-
-A *person* is a user or an application with its logins and its entity (`people.py`). A `Reader` returns only the records that
-the caller may see, and notes what it has left out (`reader.py`). A *template* is a path in a policy with a placeholder,
-such as the entity's name. `owner` is the namespace that the explained policies belong to.
+names. A *person* is a user or an application with its logins and its entity (`people.py`).
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -72,6 +68,7 @@ class Explain(Access):
 class ExplainOperations:
     """The explanations' part of `sys/`."""
 
+    # The web interface offers no generated page for this path.
     unlisted = ("policies/explain",)
 
     @operation("policies/explain", update=Explain, writes=False, works=Works.IN_NAMESPACES)
@@ -95,6 +92,7 @@ class ExplainOperations:
         question = _Question(ctx, body, resolve(ctx, body.path, body.operation))
         if body.name or body.entity_id:
             return _explain_person(question)
+        # Throughout this module, `owner` is the namespace that the explained policies belong to.
         acl_inputs, owner = _acl_inputs(ctx, body, document)
         query = question.query(acl_inputs, owner)
         if not question.request.whole_path.startswith(owner.path):
@@ -115,10 +113,12 @@ class _Question(Struct, frozen=True):
 
     def query(self, inputs: AclInputs, owner: Namespace) -> Query:
         """Return the input of `explain` for these policies."""
+        # A *template* is a path in a policy with a placeholder, such as the entity's name. `inputs.filled` has each of them
+        # with the client's values, in this order; None leaves its rule out.
         templates = (path for each in inputs.policies for path in each.templates)
         filled = dict(zip(templates, inputs.filled, strict=True))
-        there = context_in(self.ctx, self.ctx.view.root.within(owner))
-        return query_for(there, self.request, inputs.policies, filled.get, self.body.parameters)
+        owner_context = context_in(self.ctx, self.ctx.view.root.within(owner))
+        return query_for(owner_context, self.request, inputs.policies, filled.get, self.body.parameters)
 
     async def respond_later(self, query: Query, owner: Namespace) -> Response:
         found, skipped = await self.ctx.in_thread(partial(self.explain, query))
@@ -141,6 +141,8 @@ class _Question(Struct, frozen=True):
         if mistake := likely_mistake(self.request, query.policies, owner.path):
             mistakes.append(mistake)
         mistakes += [f"There is no such policy: {name!r}." for name in unknown]
+        # `request.problem` is a sentence if no route serves the path. `request.correction` is one if the path was typed as
+        # for `kv get`, so that the explanation is about another path, that of the API.
         for warning in filter(None, (*mistakes, self.request.problem)):
             self.ctx.warn(warning)
         if self.request.correction and found.is_allowed:
@@ -196,6 +198,8 @@ class _Result(NamedTuple):
 async def _explain_person(question: _Question) -> Response:
     """Explain the login or token with the widest access. Each has its own policies, so they do not add up."""
     ctx = question.ctx
+    # A `Reader` returns only the records that the caller may see. It notes what it has left out, and `reader.remarks` has
+    # these notes as the response's `incomplete` and `caveats`.
     reader = await Reader.open(question.ctx)
     results = []
     async for client in _clients_of(reader, await _person(reader, question.body)):
@@ -208,6 +212,7 @@ async def _explain_person(question: _Question) -> Response:
         results.append(_Result(found, query, client.label))
         if found.is_allowed:
             break
+    # The widest access has the lowest rank. There is a result, because `_clients_of` yields at least one client.
     found, query, label = min(results, key=lambda each: rank_of(each.explanation))
     reason = found.reason + (f", for {label}" if label else "")
     if reader.incomplete and not found.is_allowed:
@@ -234,7 +239,9 @@ async def _clients_of(reader: Reader, person: Person) -> AsyncIterator[_Client]:
     view = reader.view
     entity_id = person.entity.id if person.entity else ""
     rights = rights_of(view, entity_id)
-    seen = set()  # the rights of each: the names of its policies, and then its `Holding`
+    # The rights of each login and token so far: the names of its policies, and then its `Holding`, which says how its grants
+    # differ from the entity's.
+    seen = set()
     for login in (each for each in person.logins if each.is_usable):
         holder = login_holder(reader, login)
         if holder.caveat:

@@ -213,7 +213,9 @@ class SealManager:
             InvalidRequest: the current key shares were never entered at an active node.
         """
         keys = self._node.serving_keys()
-        store_public_key(view, keys)  # Every later leader needs it for challenges.
+        # The state may lack the public key that this node knows from its own unsealing. Every later leader needs it, to check
+        # that a joining node has the unseal key (`core/seal/join_proofs.py`).
+        store_public_key(view, keys)
         public_key = current_public_key(view, keys)
         if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
@@ -224,6 +226,7 @@ class SealManager:
         if self._node.store.gate.holds_writes:  # This primary is still checking whether a secondary was promoted.
             return
         before = self._newest()
+        # `is_migration`: this node's seal blocks ask for another seal than the state has. `seals/choice.py` lists the cases.
         if self._seals.is_migration(before):
             if self.migration_key is not None:
                 await self._migrate(before, self.migration_key)
@@ -260,6 +263,7 @@ class SealManager:
         await self._seals.unseal_key(before)  # only a check: it raises if the service cannot decrypt the key
         if self._node.role.is_secondary:  # Only the primary adds key terms.
             return
+        # Encrypting a new unseal key shows which key the service uses now. If that is still the same, the result is dropped.
         config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
             write = partial(self._replace, before, config, unseal_key)
@@ -273,7 +277,8 @@ class SealManager:
         if self._newest() != before:
             raise Unavailable(CHANGING)
         if before.is_automatic and config.is_automatic:
-            # The stored result of a rekeying is proved with the join key, which changes with the unseal key.
+            # A client can fetch the stored result of a rekeying again, with a proof that depends on the *join key*. That key
+            # comes from the unseal key, so `put_seal` replaces it. `carry_result` first saves the old one with the result.
             carry_result(view, self._node.serving_keys())
         put_seal(view, _with_retired_key(before, config), unseal_key, root_key)
 

@@ -134,6 +134,8 @@ class Unsealer:
         self.automatic.wake()
 
     def _check_entry(self, config: SealConfig, *, is_migration: bool) -> None:
+        # A migration is pending if the configuration asks for another seal than the state has (`seals/choice.py`). The
+        # argument `is_migration` only says whether the operator has sent `migrate`.
         is_pending = self._seals.is_migration(config)
         if is_pending and not is_migration:
             raise InvalidRequest(MIGRATION_PENDING)
@@ -156,6 +158,8 @@ class Unsealer:
                 log.warning("cannot unseal with recovery keys", extra={"reason": str(error)})
                 raise
             if config == self.seal_config():  # the seal may change during the call
+                # The record that verifies the recovery key opens only with a key derived from the unseal key. So the service
+                # is called before the entered key is checked.
                 Recovery.read(config, join_proofs.join_key(unseal_key)).verify(entered)
                 return unseal_key
         return entered
@@ -171,6 +175,7 @@ class Unsealer:
         try:
             await self._attempt()
         except RequestError:
+            # A node that is no longer detached has joined, so an error after that is not raised.
             if self._vault.replica.node_state is NodeState.DETACHED:
                 self._joiner.forget()
                 raise
@@ -271,6 +276,7 @@ class Unsealer:
     async def _open(self, unseal_key: bytes) -> None:
         self.progress.reset()
         if self._vault.replica.node_state is NodeState.DETACHED:
+            # The node proves that it has the key, and so becomes a member. It is unsealed when the cluster's state arrives.
             await self._joiner.prove(unseal_key)
             await self._opening.open_when_there(unseal_key)
             await self._joiner.await_outcome()

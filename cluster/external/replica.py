@@ -1,20 +1,18 @@
 """One node's part in a log that an external store keeps: a loop that follows the store, and leads when its turn comes.
 
 The *head* is the store's record of who leads and where the log ends (`records.py`). A node becomes the leader by a *claim*:
-a compare-and-swap of the head. An idle leader on etcd keeps its read lease by *renewals*, which leave the head as it is. A
-follower that misses such a leader must first stop the renewals with a *challenge* (`election.py`). The loop is:
+a compare-and-swap of the head. The loop is:
 
     read the head ▸ check its history ▸ catch up ▸ claim it, if its leader is gone ▸ lead until the term is over
 
-One pass through this sequence, up to the claim, is a *step* of the loop; unlike a handler's step, it waits for the store. The
-*founder* is the node that initializes a cluster in an empty store. A node is *detached* while it follows no cluster. Its
-*objection* is the reason why it does not follow the store, such as lost writes: `LOADING` at first, and empty if it has none.
+One pass through this sequence, up to the claim, is a *step* of the loop; unlike a handler's step, it waits for the store.
 
 Rules enforced here:
 
 * A node leads only after it has applied everything up to the first entry of its term.
-* Sealed nodes do not lead, with two exceptions. The founder writes the first records. And a dead leader's last batch counts
-  as committed only after another write; it may hold the keys for unsealing, so a sealed node claims and resigns.
+* Sealed nodes do not lead, with two exceptions. The *founder*, which initializes a cluster in an empty store, writes the
+  first records. And a dead leader's last batch counts as committed only after another write; it may hold the keys for
+  unsealing, so a sealed node claims and resigns.
 * A read needs the read lease, or an index that the leader has confirmed. A sealed node reads the head instead.
 * No fault is final. The loop goes on, and the node resumes when the store is right again.
 
@@ -53,6 +51,8 @@ from conclave.storage.state.store import StateStore
 
 log = logging.getLogger(__name__)
 
+# A node's *objection* is the reason why it does not follow the store, such as lost writes. It is `LOADING` at first, and
+# empty if the node has none.
 LOADING: Final = "this node has not loaded the state from the store yet"
 FOUNDED: Final = "the store holds a cluster already, or another node is initializing it"
 HEADLESS: Final = "the store holds a cluster's data without its head record; restore a backup of the store, or empty it"
@@ -104,6 +104,7 @@ class StoreReplica:
         runtime: NodeRuntime,
     ) -> None:
         self.head: Head | None = None
+        # A node is *detached* while it follows no cluster.
         self.node_state = NodeState.DETACHED
         self.is_sealed = True
         self.check_records: RecordCheck = lambda _index, _pairs: False
@@ -271,8 +272,9 @@ class StoreReplica:
             self._leadership.show_presence()
             return
         self._heard_at = self._clock()
-        # Even a head that is older than the known one shows that the leader lives. That happens if a challenge has replaced
-        # the head while the report of a renewal was on its way.
+        # An idle leader on etcd keeps its read lease by *renewals*, which leave the head as it is. A follower that misses
+        # such a leader must first stop the renewals with a *challenge*, which replaces the head (`election.py`). So the
+        # report of a renewal can bring a head that is older than the known one. It still shows that the leader lives.
         self._election.leader_heard(self._heard_at)
         if head.serial >= known.serial:
             self._follow(head)
@@ -369,7 +371,8 @@ class StoreReplica:
                 if old is None and has_data:
                     raise JoinRejected(HEADLESS)
                 if old is not None and old.leader != self._raft_id:
-                    await asyncio.sleep(self._timing.silence_seconds)  # A founder that is alive changes the head.
+                    # Another node may still be founding. If it is alive, it changes the head meanwhile, and the swap fails.
+                    await asyncio.sleep(self._timing.silence_seconds)
                 if not await self._stored.swap(old, Head(cluster_id, PROTOCOL, authority), deleted=DATA_KEYS):
                     raise JoinRejected(FOUNDED)
                 self._founding_id = cluster_id
@@ -424,14 +427,18 @@ class StoreReplica:
         now = self._clock()
         if self.head is None or self.is_sealed or self.fault:
             return timing.poll_seconds
-        is_informed = now - self._heard_at < timing.idle_heartbeat_seconds + timing.poll_seconds
-        is_settled = self.leader and is_informed and not self._election.suspects(self.head, now)
-        return timing.poll_seconds if is_settled else timing.fast_poll_seconds
+        # An unsealed node polls fast while it expects a new head: it knows no leader, the leader's batches do not reach it,
+        # or the connection to the leader has just broken (`suspects`).
+        has_recent_batch = now - self._heard_at < timing.idle_heartbeat_seconds + timing.poll_seconds
+        is_leader_in_touch = self.leader and has_recent_batch and not self._election.suspects(self.head, now)
+        return timing.poll_seconds if is_leader_in_touch else timing.fast_poll_seconds
 
     async def _step(self) -> None:
         """Read the head, catch up with it, and claim it if it is time."""
         async with self._stepping:
             known = self.head
+            # Take this node's position before the read. Batches that arrive during the read may be newer than the head, and
+            # would look like writes that the store has lost.
             cache = self._cache
             applied = history.Position(cache.cluster_id, cache.index, cache.term)
             head = await self._stored.head()
@@ -455,18 +462,21 @@ class StoreReplica:
             await self._stand_for_election(head)
 
     async def _reject_history(self, head: Head | None, applied: history.Position, objection: str) -> None:
-        """Handle a store that does not continue this node's history: object, unless the loss is accepted, and record it."""
+        """Handle a store that does not continue this node's history: object, unless an operator has accepted the loss."""
         if head is None:
             self._set_objection(objection)
             return
         if not history.is_accepted(head, applied, self._accepted_index):
             self._set_objection(objection)
+        # This marks a head that lacks this node's entries, which stops all nodes, or removes the mark of an accepted loss.
+        # It returns whether it has tried such a write. The next step then reads the result.
         if await history.record_loss(self._stored, head, applied, self._accepted_index):
             await asyncio.sleep(self._timing.fast_poll_seconds)  # The write may fail each time.
             self._is_due.set()
 
     async def _stand_for_election(self, head: Head) -> None:
         """Claim the head or challenge its leader, if it is time. A sealed node does so only to finish pending writes."""
+        # The two exceptions for a sealed node: the first records are incomplete, or the last batch is not committed yet.
         has_pending_writes = not head.is_founded or head.committed < head.index
         if self.is_sealed and not has_pending_writes:
             return
@@ -496,6 +506,8 @@ class StoreReplica:
         if known is None or known.is_founded:
             return False
         if head is not None and head.cluster_id == known.cluster_id:
+            # The founding stands if it is complete, or if this node has yet to claim its first term. Otherwise that term
+            # has ended: this method never runs while the node leads.
             awaits_first_term = self._founding_id and not known.terms
             if head.is_founded or awaits_first_term:
                 return False

@@ -81,7 +81,7 @@ def current_rules(
     Args:
         fill: resolves the templates in a rule's path for the token's entity; returns None if it cannot.
         now_ns: the cluster's time, by which a whole policy expires.
-        ahead_ns: `now_ns` minus the wall clock, by which a single rule expires.
+        ahead_ns: `now_ns` minus the wall clock. A rule expires by the latter.
 
     Returns:
         * the ordinary rules, settled;
@@ -98,8 +98,15 @@ def current_rules(
             continue
         fixed, variable = _parts_of(policy)
         rules.extend(fixed)
+        # A rule's `expires_ns` is not simply its `expiration`:
+        #
+        #   0                    it has no `expiration`                  it never expires
+        #   ZERO_TIME_NS (1)     its `expiration` is 0 or before 1970    it is a restriction, and never expires
+        #   any greater value    a date                                  it is omitted from that date on
+        #
+        # A `deny` with a zero `expiration` is an ordinary rule instead, with the latest possible date (`ZERO_DENIAL_NS`).
         for rule in variable:
-            # An expiry of 0 means never. It stays 0 here, and is removed at the end.
+            # A rule's expiry is a date, which this converts to the cluster's time. A 0 stays 0, and is removed at the end.
             expiries.add(rule.expires_ns and rule.expires_ns + ahead_ns)
             if (path := current_path(rule, fill, now_ns - ahead_ns)) is not None:
                 (restrictions if rule.expires_ns == ZERO_TIME_NS else rules).add(path, rule, policy.name)

@@ -14,13 +14,6 @@ reported exactly once, as determined by the log:
 
 A transaction without changes (a rejected check-and-set, a write with the same value) may have seen effects in flight, so
 `settled` delays its response until these are committed. See docs/internals/adr/0004-execution-on-the-leader.md.
-
-The events of an entry are stored as one *row* of the event log, which is the entry's last put. Small writes share an *open*
-entry (`shared_entry.py`), which gets its row only when it is closed.
-
-A restore sends the snapshot's records through the log. They are *staged* beside the live state, until a last entry, the
-*swap*, replaces that state. The restore *freezes* proposals: nothing else can be proposed until the swap is applied, or this
-node loses leadership (docs/internals/adr/0009-restoring-through-the-log.md).
 """
 
 import asyncio
@@ -53,7 +46,7 @@ from conclave.storage.state.writeset import Stage, WriteSet
 log = logging.getLogger(__name__)
 
 SETTLE_SECONDS_MAX: Final = 10.0
-"""How long a proposal may stay open before its client gets the response that the outcome is unknown."""
+"""How long a proposal may be in flight before its client is told that the outcome is unknown."""
 STORE_HOLD_SECONDS_MAX: Final = 2.0
 """How long a request waits while an external store is failing: enough for the store's own election."""
 FULL_RETRY_SECONDS: Final = 1.0
@@ -97,6 +90,8 @@ class _Pending:
         return [done for _, done in everybody]
 
 
+# The events of an entry are stored as one *row* of the event log, which is the entry's last put. Small writes share an *open*
+# entry (`shared_entry.py`), which gets its row only when it is closed.
 class _OpenEntry(Struct, frozen=True):
     """A shared entry that is proposed, and still takes writes."""
 
@@ -105,6 +100,7 @@ class _OpenEntry(Struct, frozen=True):
     pending: _Pending
 
 
+# Not a follower in the sense of Raft, but a part of this node that watches the applied entries.
 class _Follower(Struct, frozen=True):
     """The callbacks of `follow_entries`."""
 
@@ -112,6 +108,9 @@ class _Follower(Struct, frozen=True):
     reloaded: Callable[[], None]
 
 
+# A restore sends the snapshot's records through the log. They are *staged* beside the live state, until a last entry, the
+# *swap*, replaces that state. The restore *freezes* proposals: nothing else can be proposed until the swap is applied, or
+# this node loses leadership (docs/internals/adr/0009-restoring-through-the-log.md).
 class Freeze:
     """The exclusive right to propose, for the restore of a snapshot. It ends with leadership.
 
@@ -308,6 +307,7 @@ class ReplicatedState(StateMachine):
             self.settled(done)
             return
         self.gate.require_intact()
+        # A transaction is outdated if a swap has replaced the state that it has read.
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
         # `has_role` follows only the committed state, so a change of the role that is still in flight counts, too.
@@ -457,6 +457,7 @@ class ReplicatedState(StateMachine):
             raise NotLeader("this node does not lead")
         if self._freeze is not None:
             raise Unavailable(self._freeze_reason)
+        # A primary holds writes while it checks that no secondary was promoted.
         if self.gate.holds_writes:
             raise Unavailable(LOOKING_FOR_CLAIM)
         self.close_entry()
@@ -717,6 +718,7 @@ class ReplicatedState(StateMachine):
     def _flush_due(self) -> bool:
         now = self.monotonic_seconds()
         if self._flush_fault is not None:
+            # Only a full disk is retried. After any other fault, these periodic flushes stop until `state_replaced`.
             may_retry = isinstance(self._flush_fault, Full) and now >= self._flush_again_seconds
             if not may_retry:
                 return False

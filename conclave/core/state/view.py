@@ -147,14 +147,17 @@ class StateView(Times):
 
     @override
     def ahead_at(self, time_ns: int) -> int:
+        # Return how far the cluster's time was ahead of the wall clock at `time_ns`, so that a stored time keeps its date.
+        # With the changes [(100, 5), (200, 9)], that is 9 from the time 200 on, and 5 for all earlier times, even before 100.
+        # If the clocks agree now, the earlier differences came from wrong clocks, and do not count.
         if not self.ahead_ns or time_ns >= self.now_ns:
             return self.ahead_ns
         changes = self.offsets
         if not changes:
             return self.ahead_ns
         newest_since_ns, newest_ahead_ns = changes[-1]
-        # The record may lack the latest change, because release 0.4.0 recorded none. The present value then applies from the
-        # newest recorded change on.
+        # The record may lack the latest change, because release 0.4.0 recorded none. The present value then differs from the
+        # newest recorded one by a second or more, and applies from the newest recorded change on.
         if time_ns >= newest_since_ns and abs(self.ahead_ns - newest_ahead_ns) >= STEP_NS_MIN:
             return self.ahead_ns
         for since_ns, ahead_ns in reversed(changes):
@@ -304,6 +307,7 @@ class NamespaceView(StateView):
             assert name in NAMESPACE_AREAS, "other areas exist in the root namespace only"
             cipher = self.cipher if name in SEALABLE_AREAS else None
             directory = self._directory(f"namespace/{self.namespace.uuid}/{name}/", cipher, _BUCKETINGS.get(name))
+            # With this function, the area finds the area of the same name in an ancestor, by the ancestor's id.
             above = partial(_area_above, self._root, name)
             records = self.directories[name] = NamespaceRecords(directory, self.namespace.id, above)
         return records
@@ -325,6 +329,8 @@ class NamespaceView(StateView):
     @override
     def cipher(self) -> NamespaceCipher | None:
         seal_ids = self.namespace.seal_ids
+        # A view can outlast a rotation of the namespace's key. So the cipher also gets a function that returns the node's
+        # present keys, for values under a key that is newer than `_key`.
         return NamespaceCipher(self._key, partial(self.namespace_keys.get, seal_ids[-1])) if seal_ids else None
 
     @property

@@ -95,6 +95,7 @@ def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Saved:
     keeps_mount = former is not None and former.mount_accessor == alias.mount_accessor
     if is_new_group or keeps_mount:
         return ids_response(group_aliases(ctx).save(alias, group))
+    # This is None if the group has too many members even to read them in one step.
     members = few_members(identities(ctx).groups, group)
     fits_one_step = members is not None and len(members) <= MEMBERS_AT_ONCE
     if fits_one_step:
@@ -107,6 +108,7 @@ def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Saved:
         kept = []
         if client_entity_id and group.id in identities(ctx).direct_group_ids(client_entity_id):
             kept.append(client_entity_id)
+        # Remove all other members. `changed` could also change the group's other fields, but leaves them as they are.
         await replace_members(ctx, group, kept, changed=lambda same: same)
         return finish
 

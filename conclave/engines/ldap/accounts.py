@@ -166,6 +166,7 @@ def adopt(ctx: MountContext, account: Account) -> None:
 def is_unchanged(storage: Storage, username: str) -> bool:
     """Tell whether a new account certainly has the password that it had before, so that the engine may forget it."""
     account = find(storage, username)
+    # `next_password` is stored before the directory gets it. So without one, no change can have reached the directory.
     return account is None or (account.is_incomplete and not account.next_password)
 
 
@@ -267,7 +268,8 @@ class AccountRotation(EntryRotation):
     @override
     def schedule(self, step: MountContext) -> None:
         account = step.storage.get(self._record, Account)
-        if account is not None and account.is_requested:  # The request itself makes the first attempt.
+        if account is not None and account.is_requested:
+            # The request itself makes the first attempt. So the task runs a few seconds later, not at once as `due_ns` says.
             self.resume_later(step)
         else:
             super().schedule(step)
@@ -302,6 +304,7 @@ def _logins(storage: Storage, account: Account) -> list[Hashable]:
     """Return where an account's password is valid. A restore keeps the live password only if the snapshot agrees on that."""
     config = storage.get("config", Config) or Config()
     entry = account.dn or (config.userdn, config.userattr)
+    # When a write last gave the mount another address and password. Earlier passwords may belong to another server.
     moved_ns = schedule_in(storage, "config").moved_ns
     return [(url, moved_ns, entry, account.owner) for url in config.servers]
 
@@ -326,7 +329,10 @@ def _merged(live: Account, restored: Account) -> Account:
 ROTATED_ACCOUNT: Final = Rotated(
     logins=_logins,
     merge=_merged,
+    # This task runs after the restore, and finishes an interrupted change.
     tasks=lambda key, _account: [TASK + key],
+    # The values of work in progress. They tell whether the live record is newer if both have the same `rotated_ns`.
     unfinished=lambda account: (account.next_password, account.loan),
+    # Tells which record is newer. It is in the cluster's time, unlike `Account.rotated_ns`, which is a date.
     rotated_ns=lambda account: account.counted_ns if account.password else 0,
 )

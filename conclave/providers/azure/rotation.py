@@ -117,9 +117,11 @@ class _RootSecret(RootCredential):
     @override
     async def replace_secret(self, ctx: MountContext) -> Response:
         azure = Session(ctx, account_of(ctx))
+        # If this request fails from here on, it emits the event of a failed rotation.
         self.emit_on_failure(ctx)
         ctx.advise_if_tasks_wait("the old password stays valid")
         if running := await ctx.atomically(lambda step: _running(step, azure.account)):
+            # If the mount already uses that rotation's password, only step 3 is left.
             if running.secret == azure.account.client_secret:
                 ctx.warn("the last rotation has not removed its old password yet; no further password was added")
             else:
@@ -183,6 +185,7 @@ async def run_root_task(ctx: MountContext, path: str) -> None:
         await ROOT_SECRET.run_schedule(ctx)
         return
     async with ROOT_SECRET.lock(ctx):
+        # A request may have held the lock meanwhile. It may have deleted the rotation, or moved this task to a later time.
         rotation = await latest(ctx, path, Rotation)
         if rotation is None or await is_postponed(ctx, path):
             return
@@ -209,12 +212,14 @@ def retried_alone() -> Iterator[None]:
 
 async def _switch(ctx: MountContext, rotation: Rotation) -> None:
     """Perform steps 2 and 3. A retry may find that the mount already uses the new password."""
+    # The mount keeps one connection for each `resource`. With its own name, this login does not close the one of requests.
     azure = Session(ctx, structs.replace(_current(ctx), client_secret=rotation.secret), resource="rotation")
     try:
         object_id = rotation.object_id or (await _own_application(azure)).id
         listed = await passwords_of(azure, object_id)
     except LoginRejected:
         listed = []
+    # Azure rejects the new password, or does not list it. That is retried at first, and undone after `REPLICATION_NS`.
     if rotation.key_id not in [each.key_id for each in listed]:
         is_recent = ctx.now_ns - rotation.began_ns < REPLICATION_NS
         # A password that the mount already uses is never undone.
@@ -246,6 +251,7 @@ def _key_id_of(secret: str, listed: list[ListedPassword]) -> str:
 
 
 def _use(step: MountContext, rotation: Rotation) -> None:
+    # The switch. It also stores the rotation, so that a retry has its `old_key_id`. A retry emits no second event.
     stored = step.storage.get(ACCOUNT_PATH, Account)
     if stored is None or not rotation.is_for(_current(step)):
         raise InvalidRequest("the mount's credentials were changed during a rotation")

@@ -91,15 +91,19 @@ async def reload(
     local = LocalKeys(Barrier(keyring))
     # At its first load, a new secondary still has the keyring of its own initialization, with another name key.
     is_first = keyring.name_key != vault.serving_keys().barrier.keyring.name_key
+    # `consulted` has three of the primary's encrypted records, by storage key, from which local records and the keyring
+    # of the new state are derived below.
     async with fetched_with(consulted_keys(keyring), vault, directory, archive, last, keyring) as (replay, consulted):
         with replacing_state(
             vault, changes_keys=is_first, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF
         ) as staging:
+            # No other write can be proposed within this block. `settle` waits until the earlier ones are applied.
             await staging.settle()
             primary_time_ns = replay.result().time_ns
 
             draft = vault.view(vault.serving_keys(), store.writing())
             finish(draft)
+            # `for_backups` also has the key terms that have ended, which the archive's records may still use.
             primary_barrier = Barrier(keyring.for_backups())
             receive_settings(draft, primary_barrier, consulted)
             receive_time(draft, primary_barrier, consulted, primary_time_ns)
@@ -108,9 +112,11 @@ async def reload(
 
             new_keyring = _keyring_for(keyring, consulted[REENCRYPTION_KEY])
             local_records = own_records(vault, draft.transaction, new_keyring)
+            # `unpaced` reads the records in a thread without pauses, because writes are rejected until the swap.
             portions = portions_of(unpaced(store, _replicated(replay.records(), local)), local_records)
             staging.time_ns = lambda: primary_time_ns
             if is_first:
+                # The first load changes the keys, which only a cluster of one node may do.
                 staging.before_swap = partial(require_alone, vault, NOT_ALONE)
                 with vault.changing_keyring(new_keyring):
                     await staging.run(portions)
@@ -150,6 +156,7 @@ def _prepare_rewind(draft: StateView, time_ns: int) -> bool:
     """Prepare the local records for the primary's time, if that is behind as after a pause; return whether it is."""
     if not adopt_time(draft, time_ns):
         return False
+    # After the rewind, this cluster's own archived segments would be from the future, and look like lost writes.
     abandon_history(draft)
     return True
 
@@ -243,6 +250,7 @@ def _chunks_of(reader: StateReader) -> Iterator[Pairs]:
 
 async def _digest(store: ReplicatedState, records: Iterator[Pairs], local: LocalKeys) -> bytes:
     digest = hashlib.sha256()
+    # `paced` reads in a thread, and pauses so that it takes half of one core at most.
     async for encoded in paced(store, (b"".join(map(msgpack.encode, it)) for it in _replicated(records, local))):
         digest.update(encoded)
     return digest.digest()

@@ -187,8 +187,10 @@ class _Walk:
     def _calls_outside(self, route: Declaration) -> bool:
         assert self._engine is not None, "routes come from it"
         name = route.handler_name
-        is_waiting = inspect.iscoroutinefunction(getattr(self._engine.class_of_handler(name), name))
-        return is_waiting and (self._engine.calls_outside or route.calls_outside or not route.authenticated)
+        # Only a coroutine can call an external system. It counts as doing so if its engine or its route declares that, or if
+        # the route needs no token, like a login.
+        is_coroutine = inspect.iscoroutinefunction(getattr(self._engine.class_of_handler(name), name))
+        return is_coroutine and (self._engine.calls_outside or route.calls_outside or not route.authenticated)
 
     def _guessed(self, route: Declaration) -> _Call:
         """Return a call without fields. Each placeholder has the name that an example has used there, or else `NAME`."""
@@ -247,8 +249,11 @@ class _Walk:
         for other in self._engine.declarations():
             if (other.handler_name, other.operation) != (route.handler_name, route.operation):
                 continue
+            # The same request at the other route, with guesses for the placeholders that only that route has.
             there = _Call(other, {**self._guessed(other).names, **call.names}, call.fields)
             lacking = call.names.keys() - _starts(other).keys()  # the call's placeholders that `other` does not have
+            # A deny must hold at `other` only if that is a second way to the same object. It is not if it lists a folder
+            # below the call's path (`keys/{path}` for `keys`), or if it lacks one of the call's placeholders.
             is_folder = route.operation.is_listing and other.pattern.startswith(f"{route.pattern}/{{")
             has_other_pattern = other.pattern.rstrip("/") != route.pattern.rstrip("/")
             is_second_route = route.authenticated and not is_folder and has_other_pattern
@@ -279,12 +284,14 @@ class _Walk:
 
     def _fields(self, call: _Call, route: Declaration) -> list[Field]:
         """Return the fields to vary. A guess must not change what cannot be undone: the node, or an external system."""
+        # A route with such a lasting effect has its fields varied only if the set-up has sent it an example.
         is_lasting = route.is_local or route.while_sealed or self._calls_outside(route)
         has_example = call.route in self._done.examples
         if route.fields is None or (is_lasting and not has_example):
             return []
         fields = []
         for field in fields_of(route.fields):
+            # A field with the host or the port of a mock is never varied.
             has_address = any(part in str(call.fields.get(field.name)) for part in self._address_parts)
             if not has_address and not self._is_exempt(f"{route.operation} {route.pattern}: field {field.name}:"):
                 fields.append(field)
@@ -330,6 +337,7 @@ class _Walk:
         name = field.name
         listed = value if isinstance(value, list) else [value]
         kind = type(value), field.is_seconds
+        # These spellings are decoded alike in all fields of a type, such as 1 for true.
         general = [] if kind in self._done.types else spellings_of_type(value)
         variants = [call.with_field(name, each) for each in (*spellings_of_value(value), *general)]
         for variant in self._same(call, call.with_field(name, other_than(value)), variants):
@@ -342,6 +350,7 @@ class _Walk:
             # Allowing a value need not allow these spellings of it.
             if is_padded(spelled) or name in _only_denied(call.route):
                 continue
+            # Allow only this value of the field, and any value of all other fields.
             allowed = {name: listed, "*": []}
             if self._is_denied(variant, call.path, allowed_parameters=allowed):
                 if not self._is_denied(call, call.path, allowed_parameters=allowed):
@@ -402,7 +411,9 @@ class _Walk:
         elif isinstance(first.outcome, Response) and differs(_differences):
             compare = _differences
         else:
+            # The control differs only by noise, or the call fails and its paths cannot tell it from the control.
             return []
+        # A variant has the call's effect if all their differences are noise.
         return [each for each in variants if compare(first, self._effect(each)) <= noise]
 
     def _changes(self, before: _Call, after: _Call) -> set[tuple[Where, str]]:

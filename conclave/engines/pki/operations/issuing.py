@@ -101,12 +101,15 @@ class SignVerbatim(Sign):
 class IssuingOperations(Engine):
     """The operations that create leaf certificates."""
 
+    # Names of handlers. `costly` ones get a queue of their own on the leader, so that they do not delay reads
+    # (`core/request/pacing.py`). `preparable` ones may run in a worker or on a standby.
     costly = frozenset({"issue", "sign", "sign_verbatim"})
     preparable = costly
 
     @override
     def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
-        # This is called for all writes of the engine. `use_csr_values` is a field of `sign-intermediate`.
+        # Tell the approvers of a request which of its fields have no effect, because the CSR supplies their values. This is
+        # called for all writes of the engine. `use_csr_values` is a field of `sign-intermediate`.
         if isinstance(body, SignVerbatim) or getattr(body, "use_csr_values", False):
             yield from _NAME_FIELDS
         elif isinstance(body, Sign):

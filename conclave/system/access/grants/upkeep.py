@@ -8,11 +8,6 @@ that policy, or a *carrier* does: a group whose only member is the subject (`cor
 it has expired or lost its mount.
 
 Nothing here decides a request. A former grant means the same before its conversion, and a void one permits nothing.
-
-A former grant is an *orphan* if it has lost its subject: that was deleted, or Terraform has taken the policy from the role.
-Converting it would give the subject the access again. Deleting it could take access from others: the role's existing tokens
-still name the policy, and somebody may have assigned it by hand. So it stays a policy as long as anybody holds it in these
-ways, and is deleted afterwards.
 """
 
 import asyncio
@@ -103,7 +98,9 @@ class _Visit:
         headers = dict([each async for each in cooperatively(former.read_headers(view), READ_AT_ONCE) if each])
         if headers:
             await self._convert_all(headers, carriers)
+        # This follows the conversion, because a carrier keeps each policy that still exists.
         await self._change_each(_clear_carrier, [each.id for each in carriers])
+        # Once no former grant is left, a record says so, and `may_exist` is False.
         if former.may_exist(view):
             await self._change_once(former.note_none_left)
         await self._sweep_outdated()
@@ -123,6 +120,10 @@ class _Visit:
         await load_modules("conclave.system.access.grants.upgrade")
         reader = await upgrade.own_reader(view, runtime)
         subjects = _carried(carriers)
+        # A former grant is an *orphan* if it has lost its subject: that was deleted, or Terraform has taken the policy from
+        # the role. Converting it would give the subject the access again. Deleting it could take access from others: the
+        # role's existing tokens still name the policy, and somebody may have assigned it by hand. So it stays a policy as
+        # long as anybody holds it in these ways, and is deleted afterwards.
         orphans = list[str]()
         async for name, header in cooperatively(headers.items(), READ_AT_ONCE):
             if place := former.place_of(view, header):
@@ -132,7 +133,8 @@ class _Visit:
             if not subjects[name] and _is_unedited(view, name):
                 orphans.append(name)
         held = await upgrade.still_held(reader, {name: headers[name] for name in orphans})
-        # `held` has the orphans that must stay. It gives one its role again if only the role's auth method has moved.
+        # `held` has the orphans that must stay, each with an empty list of subjects, so `_convert` makes no record of them.
+        # But a grant only seems an orphan if its role's auth method has moved. Its list has that role, so it is converted.
         await self._change_each(partial(_convert, runtime, subjects | held), headers)
         await self._change_each(_end_unedited, [name for name in orphans if name not in held])
 
@@ -154,6 +156,7 @@ def _in_namespace(
     if not view or view.is_sealed:  # The namespace was deleted or sealed meanwhile.
         return
     for name in names:
+        # `above` is `of` for a namespace that is known to exist. It does not mean the parent.
         change(root.above(namespace_id), name)
 
 
@@ -212,6 +215,7 @@ def convert_on(ctx: RequestContext, view: StateView, mount_path: str) -> None:
     # A grant on the mount can be stored in this namespace or in one above it. `start` is the path from there to here.
     for home, start in homes_of(view):
         path = start + mount_path
+        # `names_on` finds the grants whose rules reach into the mount, and `names_in` those of its roles.
         found = [*former.names_on(home, path), *former.names_in(home, path)]
         names = [name for name in found if PolicyStore.of(home).exists(name)]
         if names:
@@ -240,6 +244,7 @@ def _carried(carriers: Iterable[Group]) -> dict[str, Sequence[Subject]]:
     found: defaultdict[str, list[Subject]] = defaultdict(list)
     for carrier in carriers:
         subject = former.subject_of(carrier)
+        # For the carrier "grants-kate-SUFFIX", this is "grant-kate-".
         own_start = GRANT_POLICIES + carrier.name.removeprefix(GRANT_GROUPS).rpartition("-")[0] + "-"
         for name in carrier.policies:
             subjects = found[name]  # The policy gets an entry even if the carrier has lost its member.
@@ -372,7 +377,9 @@ def adapt_grants(view: StateView, mount: Mount, engine: Engine) -> None:
     """Give the grants on a mount the rules that their levels need in its new engine."""
     for home, _ in homes_of(view):
         grants = Grants(home)
+        # With an empty path, `near` yields all grants on the mount.
         for grant in list(grants.near(mount.uuid, "")):
+            # kv has only one kind of object, so its `grantable` has one entry.
             terms = terms_of(engine.grantable[0], grant.path, grant.level, has_approval=grant.has_approval)
             adapted = structs.replace(grant, terms=terms)
             grants.put(adapted.without_rights() if grant.only_binds else adapted, mount)

@@ -146,6 +146,7 @@ class ReportOperations:
         }
         return Response(_describe(settings) | intervals)
 
+    # With `applies_locally`, a standby applies this write before it responds.
     @operation("reports/config", update=ConfigFields, applies_locally=True)
     def write_report_settings(self, ctx: RequestContext, body: ConfigFields) -> Response:
         """Change the settings of reports, for the whole cluster."""

@@ -91,6 +91,7 @@ def main() -> None:
         except RuntimeError as error:  # the base of the library's errors
             message = str(error).encode(errors="replace")
             session = Result(data=message, fault="session", reason=f"cannot log in: {_cause(error)}")
+        # A `Result` instead of a session is the fault of a failed login. The process sends it, and ends.
         if isinstance(session, Result):
             node.sendall(framed(session))
             return
@@ -117,9 +118,11 @@ def _log_in(token: Any, login: Login) -> Any:
 
 def _serve(node: socket.socket, first: Any, login: Login) -> None:
     """Perform calls. A failed one can leave its operation active, so the next gets a new session, which shares the login."""
+    # `first` is the session that has logged in. It stays open, so that the later sessions keep the login.
     session = first
     while True:
         result = _result(session, login, msgpack.decode(_receive(), type=Call))
+        # After the other two faults, "pin" and "session", the node ends this process, so they need no new session.
         if result.fault in ("call", "key", "unclear"):
             with contextlib.suppress(pkcs11.PKCS11Error):  # Some tokens have only one session.
                 if session is not first:
@@ -153,6 +156,14 @@ def _result(session: Any, login: Login, call: Call) -> Result:
 
 
 def _fault(error: Exception, call: Call) -> Fault:
+    # The fault tells the node what to do (`hsm.py`):
+    #
+    #   "pin"      the token has rejected the PIN         end this process, and do not send that PIN again
+    #   "session"  there is no working session            replace this process
+    #   "unclear"  a broken device, or bad input          replace this process, unless that has just failed to help
+    #   "key"      the key cannot be found or used now    fail the call as unavailable
+    #   "call"     the input does not fit the key         fail the call as an invalid request
+    #
     # After a rejected PIN, ending the operation can fail, too. The PIN's error is then only the context of the later one.
     if isinstance(error, _OF_PIN) or isinstance(error.__context__, _OF_PIN):
         return "pin"

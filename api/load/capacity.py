@@ -102,6 +102,7 @@ class Capacity:
         """Free the place of a connection."""
         self.occupants.pop(connection, None)
         self.show_load()
+        # With one connection less, it may be this process's turn to accept (`balance.py`). So these pauses end early.
         while self.deferred:
             self.deferred.pop().resume()
 
@@ -116,6 +117,7 @@ class Capacity:
         if count >= self._regular_max:
             self._full_sweeps = FULL_SWEEPS
             self.close_idle()
+        # `count` is from before `close_idle`. So at `_total_max`, the freed places count only at the next call.
         return count < self._total_max
 
     def close_idle(self) -> None:
@@ -123,6 +125,7 @@ class Capacity:
         now = time.perf_counter()
         if now >= self._next_search_seconds:
             self._next_search_seconds = now + RETRY_SECONDS
+            # The goal is `surplus_max` below the limit. With 8200 connections and a limit of 8192, up to 8 + 64 are closed.
             excess = max(0, len(self.occupants) - self._regular_max)
             surplus_max = self._total_max - self._regular_max
             self._close(excess + surplus_max, idle_since_max=now - IDLE_SECONDS_MIN)

@@ -173,11 +173,13 @@ class Failover(Upstream):
                 reply = self._send_to(node, request, timeout_seconds)
             except CommandError as error:
                 was_never_sent = isinstance(error, NoResponse) and not error.is_sent
+                # `is_unrouted`: a proxy has responded with 3xx or 4xx itself, so the request has not reached the node.
                 if was_never_sent or is_unrouted(error):
                     continue
                 raise
             if not _outage_in(reply):
                 return reply
+        # No other node is left, so the caller gets this node's reply or error, whatever it is.
         return self._send_to(last, request, timeout_seconds)
 
     def _send_to(self, node: Node, request: Request, timeout_seconds: float) -> Reply:

@@ -188,6 +188,8 @@ class Comparison:
 
     async def confirm(self, receiver: int | None, fallback: StateCheck | None) -> bool:
         """Tell whether a copy of this state may be used; see `StateMachine.confirm_state` in `cluster/replica.py`."""
+        # `receiver` is the Raft id of the member that gets the copy, and is not asked. A copy that no member has matched or
+        # disputed may be used, too, but the caller's own check, `fallback`, runs first.
         has_started = self._node.level >= Level.RUNNING or self._node.is_stopping
         match = await self.match_member(receiver, CONFIRM_SECONDS_MAX) if has_started else Match.INCOMPLETE
         if match is Match.SUSPECT or self._node.membership.store_fault:
@@ -221,6 +223,7 @@ class Comparison:
                 is_disputed = True
                 self._suspect = compared.keys
                 self._wake.set()
+        # A dispute does not count if other members have matched all ranges, because the disputing member may be wrong.
         is_replaced = scope is not self._scope  # by a repair, so the state that was copied is gone
         if is_replaced or node.store.gate.fault or (is_disputed and not remaining.is_empty):
             return Match.SUSPECT
@@ -310,7 +313,9 @@ class Comparison:
                 self._has_differed = True
                 await self._settle(compared.keys, is_suspect=True)
             if self._node.store.is_corrupt:
-                continue  # The next round starts with the repaired state.
+                # `_ask` compares nothing in a corrupt state, so this loop only pauses from now on. After the repair, `start`
+                # begins a new round.
+                continue
             remaining = KeyRange(compared.keys.last, remaining.last)
             range_count += 1
             if remaining.is_empty:
@@ -349,9 +354,11 @@ class Comparison:
             if verdict in (Verdict.TIED, Verdict.OUTVOTED) and not self._node.store.is_corrupt:
                 tie_count += 1
                 if tie_count == TIES_MAX:
+                    # This report makes the node stop serving, until `_report_settled`.
                     self._report_tie(known)
                 await asyncio.sleep(RETRY_SECONDS)
             else:
+                # This node agrees with the majority, no member has given a digest, or this state is known to be corrupt.
                 remaining = KeyRange(compared.keys.last, remaining.last)
                 known = {}
         self._report_settled()
@@ -409,8 +416,8 @@ class Comparison:
         copies that abstain.
         """
         votes = {name: each for name, each in differences.items() if not replies[name].abstains}
-        is_authentic = any(differences[name] for name, each in replies.items() if each.is_authentic)
-        return is_authentic and self._verdict(votes) is Verdict.OUTVOTED
+        has_decrypted_difference = any(differences[name] for name, each in replies.items() if each.is_authentic)
+        return has_decrypted_difference and self._verdict(votes) is Verdict.OUTVOTED
 
     async def _call(self, node_id: str, query: Query) -> Reply | None:
         """Return a member's reply once this node has applied its index; None if either takes too long."""

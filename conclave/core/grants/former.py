@@ -39,6 +39,7 @@ from conclave.sdk.listing import all_paths
 from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICY
 
 _CARRIER_KEY: Final = "grants_of"  # in a carrier's metadata
+# An empty record in a namespace that is known to have no former grants.
 _NONE_LEFT: Final = "grant_no_former"
 _HEADER_BYTES: Final = 600  # what one header counts for in the budget of caches
 _HEADER_START: Final = '# {"level":'
@@ -207,18 +208,20 @@ def as_record(view: StateView, name: str, subject: Subject, place: Place) -> Gra
     if stored is None:
         return None
     header = header_of(name, stored.text)
+    # These are the grant's own rules, without the copies and without rules that were added by hand.
     granted = stored.parsed.grant
     if header is None or granted is None:
         return None
+    # A record's paths start within the mount. `place.start` is the mount's path from this namespace, such as "secret/".
     rules = {each.path.removeprefix(place.start): each for each in granted.rules if each.path.startswith(place.start)}
     capabilities = {}
-    controlled = {}
+    needing_approval = {}
     for path, rule in rules.items():
         if rule.capabilities:
             capabilities[path] = sorted(rule.capabilities)
         if rule.control_group:
-            controlled[path] = list(rule.control_group.factors[0].capabilities)
-    terms = Terms(capabilities, controlled, granted.data_rule.removeprefix(place.start))
+            needing_approval[path] = list(rule.control_group.factors[0].capabilities)
+    terms = Terms(capabilities, needing_approval, granted.data_rule.removeprefix(place.start))
     approvers = Identities.of(view).groups.named(header.approval) if terms.controlled else None
     return Grant(
         name,
@@ -228,7 +231,9 @@ def as_record(view: StateView, name: str, subject: Subject, place: Place) -> Gra
         header.path.removeprefix(place.start),
         terms,
         granted_by=header.by,
-        granted_ns=view.now_ns,  # The expiry of `stored` includes the clock's steps until now.
+        # Jumps of the wall clock after `granted_ns` bring an expiry forward (`core/state/clock.py`). `read` has already
+        # applied the jumps until now, so they must not count again.
+        granted_ns=view.now_ns,
         expires_ns=stored.expires_ns,
         approvers_id=approvers.id if approvers else "",
     )
@@ -241,6 +246,7 @@ def delete(view: StateView, name: str) -> None:
     end of a grant could lift a `deny`.
     """
     store = PolicyStore.of(view, with_expired=True)
+    # A grant with an approval has a second policy, for its approvers. That has `parsed.grant` unless it was edited.
     approving = store.read(name + APPROVERS)
     stored = store.read(name)
     if approving and approving.parsed.grant:
@@ -249,6 +255,7 @@ def delete(view: StateView, name: str) -> None:
         return
     if text := _remaining_document(view, stored):
         written = store.write(name, text, view.now_ns, cas=stored.version, ahead_ns=view.ahead_ns)
+        # The remaining policy keeps the grant's expiry. `granted_ns` is the present for the same reason as in `as_record`.
         granted_ns = view.now_ns if stored.expires_ns else 0
         store.put(structs.replace(written, expires_ns=stored.expires_ns, granted_ns=granted_ns))
         emit(view, "policy/write", f"sys/policies/acl/{name}", name=name, version=written.version)

@@ -82,6 +82,7 @@ class Validation(Validator):
         node.notice_stall()
         is_clock_in_doubt = node.store.clock_gate.holds()
         now_ns = node.store.now_ns()
+        # With `may_share`, here and below, the batch may share a log entry with other writes.
         batch = node.store.writing(may_share=True)
         is_able = (
             node.level is Level.JOBS
@@ -96,6 +97,7 @@ class Validation(Validator):
             verdicts = Verdicts(now_ns, [Verdict.REDO] * len(writes))
         response = _response_with(verdicts)
         settled = partial(self._settled, writes, verdicts, done, origin)
+        # `conclude` proposes the batch, and calls `settled` with the outcome. Without a valid write, nothing is proposed.
         if Verdict.COMMITTED in verdicts.verdicts:
             self._execution.conclude(
                 batch, Attempt(request_id, node.scope(Level.LEADING)), response, settled, may_share=True
@@ -109,6 +111,7 @@ class Validation(Validator):
             if not (rules and write.rules_id == rules and 0 <= now_ns - write.time_ns <= AGE_NS_MAX):
                 return Verdict.REDO
             barrier = self._node.serving_keys().barrier
+            # Another process has encrypted these records, but the leader counts them towards the key's limit.
             if barrier.encryption_count + write.encryptions >= RECORDS_PER_KEY_MAX:
                 return Verdict.REDO
             if not (self._agrees_with_memory(write) and self.read_sets.holds(write.read_set, batch)):
@@ -149,6 +152,7 @@ class Validation(Validator):
         self, writes: Sequence[PreparedWrite], verdicts: Verdicts, done: Settled, origin: str, outcome: Outcome | Reply
     ) -> None:
         """Finish a batch whose outcome is known: audit the responses, count the writes, and pass on the final verdicts."""
+        # A `Reply` says that the batch has not happened, or that its outcome is unknown. There are no verdicts then.
         if isinstance(outcome, Reply):
             done(outcome)
             return
@@ -180,6 +184,8 @@ class Validation(Validator):
 
     @override
     def lend(self, message: bytes, request_id: bytes) -> bytes:
+        # A standby borrows the resource that `message` names by its mount's uuid and its name. The copy decrypts only for
+        # this request, and only on a node with the same rules (`submissions.py`).
         keys = self._node.keys
         copy = self.encoded_copy(*_decode_name(message))
         return keys.barrier.encrypt_record(self.rules_id() + request_id, copy) if keys and copy else b""

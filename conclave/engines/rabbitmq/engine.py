@@ -204,17 +204,23 @@ class RabbitMq(Engine):
     """Accounts of a RabbitMQ broker."""
 
     type = "rabbitmq"
+    # `access grant` offers the level `use` for a role, which allows reading its `creds/`.
     grantable = (usable("roles/{name}", {"creds/{name}": "read"}),)
+    # A role can be copied back from a loaded snapshot.
     recoverable = (Recoverable("roles/{name}"),)
+    # Reports list the roles, and the risk of a connection over plain HTTP.
     reported = (REPORTED_ROLES,)
     reviewed = (Reviewed("config/connection", _risks_of_connection),)
+    # A restore reports it if it sets the administrator's password back.
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/connection", Connection, lambda config: [config.password]),)
+    # A request that has waited for an approval runs only if the connection, or else the role, has not changed meanwhile.
     subjects = (
         Subject("config/connection", lambda ctx: ctx.storage.get("config/connection")),
         Subject("creds/{name}", role="roles/"),
     )
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
+    # The core calls `sweep` for the records in this directory.
     swept = "draft/"
 
     @operation("config/connection", update=WriteConnection)
@@ -287,6 +293,7 @@ class RabbitMq(Engine):
         role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
+        # Reports show when a role was last used.
         ctx.note_use(REPORTED_ROLES, name)
         connection = _connection(ctx)
         times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
@@ -297,6 +304,7 @@ class RabbitMq(Engine):
                 await _check_absent(_client(ctx, connection), account)
                 account = Account(account.name, draft_path=f"draft/{ctx.random(16).hex()}")
                 await ctx.atomically(lambda step: step.storage.put(account.draft_path, Draft(password, step.now_ns)))
+            # The lease is committed before the user exists, so a failure or a crash cannot leave a forgotten account.
             lease = await ctx.begin_lease(
                 account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
             )

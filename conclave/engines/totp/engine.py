@@ -88,8 +88,11 @@ class Totp(Engine):
     """Time-based one-time passwords (RFC 6238)."""
 
     type = "totp"
+    # `qr_png` imports this lazily. The main process loads it with the mount.
     libraries = ("segno.writers",)
+    # Validating a code writes, but is no change that stops a deletion of the mount which waits for its approval.
     transient_writes = ("code/*",)
+    # Keys can also be read and listed in a loaded snapshot, but codes cannot.
     snapshot_reads = ("keys*",)
     importer = "conclave.engines.totp.importing:TotpImporter"
 
@@ -161,8 +164,8 @@ class Totp(Engine):
             raise InvalidRequest("code already used; wait until the next time period")
         time_step = key.codes.matching_step(code, ctx.wall_ns, key.skew)
         if time_step is not None:
-            # With skew, the code is also valid in the next period, so it counts as used until that one ends. The expiry is
-            # in the cluster's time, rounded up to a second.
+            # With skew, the code is also valid in the next period, so it counts as used until that one ends. Codes follow
+            # the wall clock, but expiries use the cluster's time. `from_wall` converts, and `-(-a // b)` rounds up.
             end_ns = (time_step + 1 + SKEW_MAX) * key.codes.period_seconds * NANOSECONDS
             expiries[code] = -(-ctx.from_wall(end_ns) // NANOSECONDS)
             ctx.storage.put(f"used/{name}", UsedCodes(expiries))

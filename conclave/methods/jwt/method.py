@@ -101,14 +101,18 @@ class Jwt(RoleMethod):
     """Login with signed tokens or through a browser."""
 
     type = "jwt"
-    # `sdk/engine/base.py` explains these declarations.
     importer = "conclave.methods.jwt.importing:JwtImporter"
+    # A worker or a standby may run these handlers, and the leader then commits their changes.
     preparable = frozenset({"login", "renewal"})
     calls_outside = True
+    # The core calls `sweep` for the records in this directory. A mount that is recovered from a snapshot omits them.
     swept = "ended/"
     leased = ("ended/",)
+    # A write to `config` that has waited for an approval runs only if the stored record has not changed meanwhile.
     subjects = (Subject("config", lambda ctx: ctx.storage.get("config")),)
+    # Reports show the unsafe settings of roles.
     reviewed = (Reviewed(roles_in("role/", is_lower_case=True), risks_of_role),)
+    # For the routes that `RoleMethod` supplies: the record of a role, and its fields in the API.
     role_type = Role
     role_fields = staticmethod(described_role)
 
@@ -135,7 +139,9 @@ class Jwt(RoleMethod):
 
         return write
 
+    # This read stores nothing. `writes=True` sends it to the leader, which keeps the providers open and knows their status.
     @operation("config", read=True, writes=True)
+    # The web interface may still send it when a page opens.
     @hints(is_viewable=True)
     async def read_config(self, ctx: MountContext) -> Response:
         """Return the configuration, with the provider's status."""
@@ -155,6 +161,7 @@ class Jwt(RoleMethod):
             # imported, or older than `allow_strangers`, has None there, which permits that. If its constraints have kept
             # strangers out so far, this write must not admit them without `allow_strangers=true`.
             public_issuers.check_role(config, structs.replace(role, allows_strangers=False))
+        # `check_role` raises only if the role admits strangers although its `allows_strangers` is False.
         public_issuers.check_role(config, role)
         ctx.storage.put(role_path(name), role)
         return Response()

@@ -79,6 +79,7 @@ async def is_quick(reader: Reader, asked: Object) -> bool:
 async def who_can(reader: Reader, asked: Object, limit: int) -> Raw:
     """Return the data of the response, as JSON. `limit` is the most rows; 0 for no limit."""
     request = asked.request
+    # `asked.routes` is empty if no route serves the path. The request is then judged as it was asked.
     routes = asked.routes or [request]
     is_named = False  # whether a deciding rule spells out the object's name
     rows = _EncodedRows()
@@ -86,9 +87,12 @@ async def who_can(reader: Reader, asked: Object, limit: int) -> Raw:
         async for holder, (route, found) in _with_access(reader, there, routes):
             if any(not rule.path.endswith(("*", "+")) for rule in found.deciding):
                 is_named = True
+            # Rows are ordered by kind, name, namespace and path. The keys compare as text, so the kind must be one digit.
             sort_key = f"{_ORDER.index(holder.kind)}{holder.name}\0{there.view.namespace.path}\0{holder.path}"
             rows.add(sort_key, _row(holder, found) | {"request": _spelt(route)})
-    if asked.exists is None and asked.routes and not is_named:  # A misspelt name would match the same wildcards.
+    # `exists` is None if it is unknown whether the object exists, or if the client may not know. If only wildcards have
+    # decided, a misspelt name would give the same rows.
+    if asked.exists is None and asked.routes and not is_named:
         reader.note(f"No rule names {request.path!r}, and it is not checked that it exists. Check its spelling.")
     count = min(limit or len(rows), len(rows))
     if count < len(rows):
@@ -105,13 +109,14 @@ async def _with_access(reader: Reader, there: Reader, routes: list[Resolved]) ->
 
     A holder's caveat goes to `reader`, if one of the holder's rules could allow a request.
     """
+    # `reader` is that of the client's request. `there` reads the object's namespace, or one above it.
     judges = [(each, Judge(there, each)) async for each in _requests(there, routes)]
     async for holder in holders(there):
-        hopeful = [(route, judge) for route, judge in judges if _may_grant(judge, holder, route)]
-        if holder.caveat and hopeful:
+        candidates = [(route, judge) for route, judge in judges if _may_grant(judge, holder, route)]
+        if holder.caveat and candidates:
             reader.caveat(holder.caveat)
         # If no rule could allow any request, the first one is still judged: the policy `root` allows without rules.
-        access = _widest(hopeful or judges[:1], holder)
+        access = _widest(candidates or judges[:1], holder)
         if result_of(access.explanation) != "deny":
             yield holder, access
 
@@ -183,6 +188,7 @@ def _spelt(request: Resolved) -> str:
 
 def _may_grant(judge: Judge, holder: Holder, request: Resolved) -> bool:
     """Whether a rule of the holder could allow the request, if its template had other values or no other rule overrode it."""
+    # `narrowed` keeps only the rules that can cover the request's path.
     rules = (rule for policy in judge.policies_of(holder) for rule in judge.narrowed(policy).all_rules)
     return not holder.is_disabled and any(request.operation.value in rule.capabilities for rule in rules)
 

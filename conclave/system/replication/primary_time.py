@@ -65,6 +65,7 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
     Args:
         records: encrypted records of the primary, by their storage keys. None is a deleted record.
     """
+    # On a secondary, a batch token counts as created no later than this time (`core/seal/batch_keys.py`).
     store_fixed(view, RECEIVED_TIME_KEY, time_ns or None)
     old = read_fixed(view, OFFSET_KEY, _Received)
     key = cluster_key(barrier, ACCEPTED)
@@ -82,7 +83,8 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
     store_fixed(view, OFFSET_KEY, _Received(offset, age_ns, age_ns_min))
-    # All lifetimes that began up to the primary's time come from the primary, so its steps must apply to them.
+    # A step shortens the lifetimes that began before it. Those that began up to the primary's time come from the primary,
+    # so `align_steps` moves this cluster's steps to the times of the primary's. `received_ns` is exclusive, hence the + 1.
     align_steps(view, offset, received_ns=max(view.now_ns, time_ns + 1), age_ns=age_ns_min)
 
 
@@ -108,6 +110,8 @@ def rewind_ns(view: StateView) -> int:
     """
     if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
         return 0
+    # `SLEWED_NS_MAX` is one minute. With a lead of 60 minutes, a least age of 61 gives 60 minutes, and one of 59.5 gives
+    # 59.5. A least age of 5 minutes contradicts the lead, and gives 0.
     lead_ns = recorded_lead_ns(view, received.offset)
     back_ns = min(lead_ns, received.age_ns_min)
     if back_ns <= SLEWED_NS_MAX:
@@ -135,8 +139,9 @@ def early_expiry_seconds(view: StateView) -> int:
     if not progress.time_ns or read_upstream(view) is None:
         return 0
     # The last segment ends with a date of the primary's wall clock, `until_ns`, and with the primary's cluster time, which
-    # was read at most `MARK_NS` earlier. Converted to this cluster's time, the date shows how far the primary was behind,
-    # however late the segment arrived. The date can be wrong, so it counts only up to the present.
+    # was read at most ten seconds earlier (`MARK_NS` in `core/state/clock.py`). Adding this cluster's offset, `ahead_ns`,
+    # converts the date to this cluster's time. It then shows how far the primary was behind, however late the segment
+    # arrived. The date can be wrong, so it counts only up to the present.
     segment_end_ns = min(progress.until_ns + view.ahead_ns, view.now_ns)
     behind_ns = segment_end_ns - progress.time_ns
     if behind_ns <= SLEWED_NS_MAX:

@@ -51,13 +51,16 @@ def _address(text: str, settings: Settings, password: str) -> libpq.Address:
     hosts = given.get("host", "").split(",")
     if settings.is_new and len(hosts) > 1 and not all(hosts):  # The driver would use PGHOST, which need not be local.
         raise InvalidRequest("connection_url has an empty entry in its list of hosts")
+    # `libpq.address` raises a weaker mode to `least_mode`, except for `sslmode=disable`. Only that leaves `tls` None.
     least_mode = _least_mode(details)
     address = libpq.address(given, least_mode)
+    # An address is exposed if a host that is not local could get the password without proving its name.
     if settings.defaults_to_tls and "sslmode" not in written and libpq.is_exposed(address):
         address = libpq.address(given | {"sslmode": "verify-full"})
     if address.tls is not None:
         address = structs.replace(address, tls=_with_fields(address.tls, details))
     elif settings.is_new and libpq.required_mode(given, least_mode) != "disable":
+        # `required_mode` makes no exception for `disable`, so it shows the conflict. A stored connection stays without TLS.
         raise InvalidRequest("connection_url has sslmode=disable, but another parameter or field requires TLS")
     return address
 

@@ -17,18 +17,8 @@ lost entries or damage. The entries after it stay in the buffer until it is stor
 A segment promises all writes that were acknowledged before its last date. So the writer reads the clock, then confirms its
 leadership. Once it has stopped leading, it appends only committed entries, with their own dates.
 
-The other terms of this file:
-
-* The *buffer* holds the applied log entries that wait for a segment (`buffer.py`).
-* The *head* is the last stored segment. The *tip* is the last one that was made, and may still await its upload (`chain.py`).
-* A new *epoch* begins with each rotation that locks out the holders of earlier keys (docs/internals/adr/0047-key-epochs.md).
-* A *tag* authenticates a segment with the key of one key term. Each header has the checksum of the previous segment, so a
-  tag also vouches for all earlier segments. After a new epoch has begun, the archive needs a tag with a key of that epoch.
-* A *heartbeat* is a segment that is written without new changes, only to advance the archive's last date.
-* The *mark* is a segment that the cluster remembers in the archive's settings. An archive that ends earlier has lost objects.
-* A segment is *ahead* if this cluster wrote it, but the log lacks its last entry, as after a start on old disks.
-* The *look* is the first read of the archive after a start, for which requests wait (`core/standing.py`). `LOOK_SECONDS`
-  is unrelated: it is the pause between two steps of a task.
+The *buffer* holds the applied log entries that wait for a segment (`buffer.py`). The *head* is the last stored segment. The
+*tip* is the last one that was made, and may still await its upload (`chain.py`).
 """
 
 import asyncio
@@ -136,6 +126,8 @@ class Writer:
         self.status = status
         self.is_final = is_final
         self.is_replicated = False
+        # The *look* is the first read of the archive after a start, for which requests wait (`core/standing.py`).
+        # `LOOK_SECONDS` is unrelated: it is the pause between two steps of a task.
         self.look = Look.SILENT
         self.on_looked: Callable[[], None] = lambda: None
         self.lack: Lack | None = None
@@ -161,11 +153,15 @@ class Writer:
         self._wake = asyncio.Event()
         self._waiters: list[asyncio.Event] = []  # of `flush`
         self._next_base: Base | None = None  # verified, and not named yet
+        # The *mark* is a segment that the cluster remembers in the archive's settings. An archive that ends earlier has
+        # lost objects.
         self._marked_base: Base | None = None  # of the last segment that it has written and marked
         self._swap: _Swap | None = None
         # The monotonic times of the last search for a claim, and of the last segment of `_catch_up`.
         self._checked_seconds = self._appended_seconds = float("-inf")
+        # A *heartbeat* is a segment that is written without new changes, only to advance the archive's last date.
         self._wants_heartbeat = True
+        # With `is_final`, a segment completes the demotion once it reaches this index.
         self._start_index = vault.store.overlay.applied_index
 
     @property
@@ -186,6 +182,7 @@ class Writer:
 
     def is_ahead(self, header: Header) -> bool:
         """See `history.is_ahead`. An archive without segments promises no writes."""
+        # A segment is *ahead* if this cluster wrote it, but the log lacks its last entry, as after a start on old disks.
         settings = self._settings
         return bool(settings.sync_interval_seconds) and is_ahead(self._vault, self._buffer, settings, header)
 
@@ -317,17 +314,20 @@ class Writer:
         elif self.writes_segments:
             await self._catch_up(is_forced=is_awaited)
             self._start("bases", self._renew_base)
+        # The other cases are for an archive without segments.
         elif self._own_tip() is None:
             await self._reset()
         elif self._is_base_due():
             self.status.faults["verification"] = ""
             await self._reset()
-        elif is_awaited:  # Without segments, no conflict shows a claim.
+        elif is_awaited:
+            # Nothing is uploaded, so no conflict can reveal another cluster's claim. Only a listing does.
             await self._chain.refresh(is_forced=True)
 
     async def _pause(self, reason: str) -> None:
         """Stop writing, because the archive has another owner or history. Only a confirmed leader may conclude that."""
         await self._confirmed_date_ns()
+        # With `BEHIND`, the archive's last segment is ahead. `proven_lack` then finds the writes that this cluster has lost.
         if reason == BEHIND:
             pairings = read_pairings(self._vault.reading()) if self.is_replicated else {}
             self.lack = await proven_lack(
@@ -398,6 +398,11 @@ class Writer:
         return not await reaches(self._chain.archive, mark)
 
     def _is_authentic(self, segment: Segment) -> bool:
+        # A *tag* authenticates a segment with the key of one key term. Each header has the checksum of the previous segment,
+        # so a tag also vouches for all earlier segments.
+        #
+        # A new *epoch* begins with each rotation that locks out the holders of earlier keys. The archive then needs a tag
+        # with a key of that epoch (docs/internals/adr/0047-key-epochs.md).
         keyring = self.committed_keyring
         return segment.checksum == self.known_checksum or is_authentic_since(segment, keyring, epoch_of(keyring))
 
@@ -436,6 +441,7 @@ class Writer:
         base = head.header.base if has_written_head else None
         has_written_new_base = base not in (None, self._marked_base)
         mark = self.status.mark
+        # A mark with the number 0 has only a date, and names no segment.
         has_mark = mark is not None and mark.number != 0
         if not self.is_final and (has_written_new_base or not has_mark):
             self.status.mark = Mark(head.header.until_ns, head.header.number, head.checksum)
@@ -482,6 +488,7 @@ class Writer:
             # restore would reject such a tag for later dates. So they end at their last entry's date, and another follows.
             has_ended_key = self._is_before_epoch(tip.next_key_term)
             if has_ended_key:
+                # `next_segment` raises a date of 0 to that of the last entry.
                 until_ns = 0
             with self._appending(entries, last, until_ns, self._next_base) as encode:
                 is_large = sum(len(it.data) for it in entries) > PIECE_BYTES  # Hashing it would hold up requests.
@@ -573,6 +580,7 @@ class Writer:
                 generation=self._settings.generation,
                 is_primary=self.is_replicated and not self.is_final,
                 is_final=self.is_final and last.index >= self._start_index,
+                # A *break* is a period of the cluster's time in which the log has no entry (`history.py`).
                 breaks=(self._breaks | self._buffer.breaks) if base and keyrings else None,
                 retention=announced_retention(self._settings, tip.header if tip else None),
                 active_term=self._term_of(entries[-1]) if entries else 0,
@@ -598,6 +606,7 @@ class Writer:
     async def _reset(self) -> None:
         """Upload the present state as a base, and append a segment without entries that continues the archive from there."""
         self._cancel("bases")
+        # Without segments, each base is verified below. `check_failures` raises if too many have failed that.
         if self._is_open and not self.writes_segments:
             self._bases.check_failures()
         store = self._vault.store

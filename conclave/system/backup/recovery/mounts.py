@@ -243,6 +243,8 @@ def _mount_path(ctx: RequestContext) -> str:
 
 async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engine]:
     """Return the mount in the snapshot and its engine; raise unless the client may have it at the request's path."""
+    # `source` is the request's context within the snapshot. So `path` is where the mount was there, and `_mount_path(ctx)`
+    # is where the client wants it now.
     path = _mount_path(source)
     namespace = source.view.namespace
     mount = MountTable(source.view.area(AREA_MOUNTS)).at(path)
@@ -253,6 +255,8 @@ async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engi
     _check_free(ctx.view, _mount_path(ctx))
     # If the secrets get other paths than those by which today's policies know them, other policies will apply to them. So the
     # client must be allowed to move the mount, both from its path in the snapshot and from any path that it has today.
+    # `is_copy` means that the request names another path than the snapshot's; it is not about a `_Copy`. `has_changed` means
+    # that today's policies know these secrets by other paths, for example because the mount has moved since.
     is_move = is_copy(ctx) or has_changed(mount, ctx.view)
     if is_move:
         origins = {namespace.path + path}
@@ -379,15 +383,15 @@ def _enable(copy: _Copy, engine: Engine, past: StateView, old: Mount, step: Moun
     view.root.area(AREA_UNFINISHED_MOUNTS).delete(mount.uuid)
     MountTable(view.area(AREA_MOUNTS)).put(mount)
     index_mount(view, mount)
-    KeyTable(view).bind_grants(
-        mount.path, mount.uuid
-    )  # It may use the external keys that wait for a mount at this path.
+    # The mount may use the external keys that wait for a mount at this path.
+    KeyTable(view).bind_grants(mount.path, mount.uuid)
     clear_path(view, mount.path)  # This ends grants that name only the path, and were meant for an earlier mount.
     warnings = [METHOD_SET_BACK if mount.is_auth else SET_BACK]
     if restore_approvals(Recovered(past, old), Recovered(view, mount)):
         warnings.append(RESTORED)
     engine.after_recovery(core_context(step).for_mount(mount))
-    if engine.clock_task:  # as after a restore
+    # As after a restore, the engine's task for a changed clock repairs its stored dates.
+    if engine.clock_task:
         Jobs(view).plan(Job(JobKind.TASK, engine.clock_task, mount.uuid, view.now_ns))
     emit_mount(view, "auth/enable" if mount.is_auth else "mount/enable", mount)
     return Response({"records": copy.record_count, "status": "recovered"}, warnings=warnings)

@@ -85,7 +85,8 @@ class ExternalKeys:
 
     def key(self, ctx: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
         """Implement `MountContext.external_key`."""
-        is_read = ctx.attempt is None and ctx.run_step is None  # A write has an attempt, and a job has `run_step`.
+        # A write has an attempt, and a job has `run_step`. `NeedsLeader` passes a read on to the leader.
+        is_read = ctx.attempt is None and ctx.run_step is None
         if not self._vault.leads and is_read:
             raise NeedsLeader
         settings = KeyTable(ctx.view).granted(reference, ctx.mount.uuid, ctx.mount.path)
@@ -101,6 +102,7 @@ class ExternalKeys:
             raise Unavailable("this node no longer leads; try again")
         table = self._table(namespace)
         record = table.config(config)
+        # The HSM has rejected this PIN, so it is not sent again.
         if record.is_rejection_certain:
             raise Unavailable(WRONG_PIN)
         new_holder = partial(self._new_holder, namespace)
@@ -124,6 +126,7 @@ class ExternalKeys:
         if settings.plugin == "transit":
             return LimitedHolder(self.fakes.get(settings.address) or Transit(settings), running_max=CALLS_MAX // 2)
         store_rejection = partial(self._store_rejection, namespace, settings)
+        # `is_pin_rejected` alone makes a PIN only suspect, because release 0.4.0 also set it for other failures of a login.
         # A suspect PIN is not sent to an HSM that reports failed attempts (`hsm.py`).
         is_suspect = any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values())
         hsm = Hsm(
@@ -191,6 +194,7 @@ class _Key(ExternalKey):
     ctx: RequestContext
     reference: str
     settings: KeySettings
+    # Whether anybody can cause its calls. All such calls share a small part of the holder's capacity.
     is_anonymous: bool
 
     @override
@@ -222,7 +226,8 @@ class _Key(ExternalKey):
 
     @override
     async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
-        # `decrypt` removes one suffix, so a plaintext that already ends with one needs another.
+        # `may_be_sealed` means that the plaintext has the form of an unseal key. And `decrypt` removes one suffix, so a
+        # plaintext that already ends with one needs another.
         if has_suffix(plaintext) or (may_be_sealed(plaintext) and self._location() not in self.service.non_seal_keys):
             plaintext += suffix_of(owner)
         with self._holder() as holder:
@@ -256,7 +261,8 @@ class _Key(ExternalKey):
         location = self._location()  # The configuration can change during the call.
         plaintext = await self._call(Call("decrypt", self.settings, ciphertext, associated_data))
         is_suffixed = has_suffix(plaintext)
-        # A value with the form of an unseal key is foreign unless `encrypt` has given it the suffix of this owner.
+        # A plaintext is foreign if `encrypt` would not have produced it for this owner: it has another owner's suffix, or it
+        # has the form of an unseal key and no suffix.
         is_foreign = not plaintext.endswith(suffix_of(owner)) if is_suffixed else may_be_sealed(plaintext)
         if is_foreign and location not in self.service.non_seal_keys:
             raise InvalidRequest(

@@ -116,6 +116,7 @@ class Cache:
         size_bytes = 0
         previous_portion_end = 0
         async for batch in self._stored.batches(self.index + 1, index):
+            # Stop at a gap, or at a batch that is not part of the head's history. `catch_up` then finds out why.
             if batch.first_index > self.index + 1 or not head.includes(batch.last_index, batch.term):
                 return
             self.apply(head, batch)
@@ -162,7 +163,7 @@ class Cache:
         self._applied()
 
     async def _check_current(self, head: Head) -> None:
-        """Raise `Outdated` unless the store must still have the records that a head names."""
+        """Raise `Outdated` if the records that a head names may be gone from the store."""
         now = await self._stored.head()
         if now is None or now.cluster_id != head.cluster_id or not now.includes(head.index, head.term_at(head.index)):
             raise Outdated
@@ -187,10 +188,12 @@ class Cache:
     async def _extend_installed(self, head: Head, index: int) -> None:
         """Bring the checkpoint that `_fetch` has stored up to an index, before it replaces the state in use."""
         with contextlib.ExitStack() as stack:
-            # The thread itself puts the state on the stack, so that it is closed even if this task is cancelled meanwhile.
+            # If this task is cancelled, `to_the_end` waits for the thread, but drops its result. So the thread itself puts
+            # the state on the stack, which closes it.
             state = await to_the_end(
                 asyncio.to_thread(lambda: stack.enter_context(contextlib.closing(self._state.open_installed())))
             )
+            # This overlay only fills the new state, so it need not remember the responses of forwarded requests.
             overlay = Overlay(state, keeps_outcomes=False)
             async for batch in self._stored.batches(overlay.applied_index + 1, index):
                 first = overlay.applied_index + 1
@@ -218,7 +221,8 @@ class Cache:
                 await self._fetch(checkpoint, installer)
             if checkpoint.index < index_min:
                 await self._extend_installed(head, index_min)
-            self.term = None  # A failed installation may leave either state.
+            # A failed installation may leave the old state or the new one, so the term is unknown until it has succeeded.
+            self.term = None
             await self._install()
         except Corrupt, SnapshotMismatch:
             # The checkpoint need not be damaged. The store's chunks are deleted when a newer checkpoint replaces them, and
@@ -248,6 +252,7 @@ class Cache:
         await _in_thread(installer.complete, applied, _NO_PROGRESS)
 
     async def _install(self) -> None:
+        # The machine finishes its writes to the old state, and starts no new ones until `state_replaced`.
         await self._machine.prepare_replacement()
         while self._state.has_readers:  # noqa: ASYNC110  # readers live in other threads, and have no event
             await asyncio.sleep(READER_POLL_SECONDS)

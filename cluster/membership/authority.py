@@ -79,13 +79,16 @@ class Authority(Struct, array_like=True, frozen=True):
 
     @property
     def is_replaceable(self) -> bool:
-        """Whether a successor, which keeps `LINKS_MAX` links, would have one for the members of each trusted authority."""
+        """Whether one more replacement is possible before the earlier authorities are dropped."""
+        # A successor needs one link for each authority that is still trusted: this one, and those in `replaced`. It keeps
+        # only `LINKS_MAX` links.
         return len(self.replaced) < LINKS_MAX
 
     def successor(self, cluster_id: str, now: dt.datetime) -> Authority:
         """Return the authority after the first step."""
         assert self.is_replaceable, "the caller has asked"
         key_pem = certificates.new_private_key()
+        # The link is a certificate for the new key, signed by the old key. `replaced` gets a self-signed one for the old key.
         link = certificates.authority_with(key_pem, cluster_id, now, signer_pem=self.key_pem)
         replaced = (certificates.authority_with(self.key_pem, cluster_id, now), *self.replaced)
         links = (link, *self.links)[:LINKS_MAX]
@@ -97,6 +100,7 @@ class Authority(Struct, array_like=True, frozen=True):
 
     def continues(self, known_pem: bytes) -> bool:
         """Tell whether this is a member's authority, or a successor of it."""
+        # Both checks look only at the first certificate in `known_pem`, which is that of the member's own authority.
         return certificates.is_authority_key(known_pem, self.key_pem) or any(
             certificates.is_issued_by(link, known_pem) for link in self.links
         )

@@ -129,6 +129,8 @@ class Process:
     def _deliver_token(self) -> None:
         """Write the token of a login in flight to the sinks. Otherwise nobody could revoke it."""
         # Auto-auth precedes the sinks in `workers`. So its login has had time to finish before the first sink writes.
+        # `halt` stops a worker after its current step, and returns False if that step takes too long. `step_locally` then
+        # writes the token from this thread, unless the sink needs the server to wrap it.
         for worker in self.workers:
             if isinstance(worker, AutoAuth):
                 worker.halt(HALT_SECONDS_MAX)

@@ -54,7 +54,8 @@ class Refused(ServerError):
         self.status = error.status
         self.body = error.body if isinstance(error, Missing) else b""
         self.needs_approval = NEEDS_APPROVAL in said
-        # The status is also 404 at the wrong path of a kv mount, and in a mount whose plugin does not run.
+        # Two other cases have status 404, too: the wrong path of a kv mount, which comes with a warning, and a mount whose
+        # plugin does not run ("backend is nil").
         self.is_absent = isinstance(error, Missing) and not warnings and "backend is nil" not in said
 
     @property
@@ -83,6 +84,8 @@ class Remote:
     """One server, over HTTP unless there is a `sender`. Paths may start with a namespace."""
 
     def __init__(self, settings: Settings, *, is_read_only: bool = False, sender: Sender | None = None) -> None:
+        # With `NO_APPROVAL`, a request that needs an approval is denied instead of stored. The client makes no retries,
+        # because `_send` does.
         headers = (*settings.headers, NO_APPROVAL)
         self._client = Client(settings._replace(retries_max=0, headers=headers), keeps_alive=True)
         self._sender: Sender = sender or self._client
@@ -136,7 +139,7 @@ class Remote:
         found: set[str] = set()
         params = dict(_LISTING)
         while page := (self.read(path, dict[str, Any], params) or {}).get("keys"):
-            if found.issuperset(page):
+            if found.issuperset(page):  # A server that ignores `after` repeats its listing.
                 break
             found.update(page)
             params["after"] = page[-1]
@@ -224,6 +227,7 @@ def _warnings_of(error: Rejected) -> list[str]:
 
 
 def _is_unavailable(error: Rejected) -> bool:
+    # These are 412, 429, and 502 and above: the server cannot serve the request now, whatever its path.
     return error.status > HTTPStatus.NOT_IMPLEMENTED or error.status in (
         HTTPStatus.PRECONDITION_FAILED,
         HTTPStatus.TOO_MANY_REQUESTS,

@@ -62,6 +62,7 @@ def logout(call: Call) -> int:
 
     Its child tokens and leases end, too. It asks before it revokes a root token, or forgets a token without revoking it.
     """
+    # `bulk_settings` changes nothing. It rejects flags that only make sense for a single request, such as -wrap-ttl.
     settings = bulk_settings(call.client.settings)
     if not settings.token:
         call.out(f"You are not logged in at {settings.destination}.")
@@ -89,6 +90,7 @@ def _revoke(call: Call) -> str:
 
     `call.confirm` raises if the user declines, so that `logout` keeps the token.
     """
+    # A request of this client that needs an approval is denied, unless the command waits for approvals.
     client = call.client.needing_results()
     if not call.flags.boolean("no-revoke"):
         found = _read_if_permitted(call, _LOOKUP)
@@ -110,6 +112,7 @@ def _revoke(call: Call) -> str:
             call.warn("The server refuses to revoke the token. It may have expired, or lack the permission.")
         else:
             return f"Revoked your token at {client.settings.destination}."
+    # The token is not revoked: -no-revoke was given, or the server has denied the request.
     call.confirm(["The token may stay valid, and this may be its only copy."])
     return "The token is not revoked."
 

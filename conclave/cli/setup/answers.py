@@ -133,13 +133,16 @@ def take_files(call: Call, machine: Machine, progress: Progress) -> list[File]:
         if call.flags.text(flag):
             files += _copies(call, machine, flag)
     certificate = machine.config / OWN_TLS_FILES["tls-cert"]
+    # A file of an earlier run stays in use without its flag. Warn about that only before the stage `KEYS_SHOWN`.
     for flag, copy in (("seal", machine.seal_file), ("tls-cert", certificate)):
         if exists(copy) and not call.flags.text(flag) and progress.stage < Stage.KEYS_SHOWN:
             call.warn(f"Using the existing {copy}. To do without -{flag}, move that file away.")
+    # With -tls-cert, the certificate is the operator's. Without it, TLS is managed, unless an earlier run has chosen the
+    # operator's certificate and its copy still exists. Then both settings stay as they are.
     if call.flags.text("tls-cert"):
         progress.is_tls_managed = False
         progress.ca_file = str(machine.config / "ca.pem") if call.flags.text("ca-cert") else ""
-    elif progress.is_tls_managed or not exists(certificate):  # Otherwise, the copy of an earlier run stays in use.
+    elif progress.is_tls_managed or not exists(certificate):
         progress.is_tls_managed = True
         progress.ca_file = str(machine.tls / "ca.pem")
     return files
@@ -152,6 +155,7 @@ def is_installed(call: Call, machine: Machine, flag: str) -> bool:
         copies = _copies(call, machine, flag)
         if all(each.path.read_bytes() == each.content for each in copies):
             return True
+        # The last copy is that of the flag's own file. A seal may have a copy of its CA certificate before it.
         return filecmp.cmp(source, copies[-1].path, shallow=False)
     except CommandError, OSError, ValueError:
         return False

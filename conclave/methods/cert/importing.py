@@ -82,6 +82,7 @@ def _config(record: Record) -> Config:
         ocsp_cache_size=min(cache_size, CACHE_MAX) or OCSP_CACHE_DEFAULT,
         enable_metadata_on_failures=record.flag("enable_metadata_on_failures"),
         role_cache_size=min(record.integer("role_cache_size"), CACHE_MAX),
+        # If the source has no size, the default applies, but a read shows 0.
         has_default_cache=not cache_size,
     )
 
@@ -90,8 +91,10 @@ def _import_list(ctx: ImportContext, name: str, record: Record) -> None:
     serials = [str(int(serial)) for serial in record.get("serials") or ()]
     origin = record.child("cdp")  # the CRL distribution point, from which the list was fetched
     found = RevocationList(
+        # Each serial number is stored between two spaces, as in " 12 345 ".
         serials=f" {' '.join(serials)} ",
         url=origin.text("url"),
+        # The date of issue is unknown. With 0, a refresh rejects no list as older than this one.
         issued_seconds=0,
         expires_seconds=origin.time_ns("valid_until") // NANOSECONDS,
     )
@@ -103,6 +106,7 @@ def _import_list(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _role(ctx: ImportContext, name: str, record: Record) -> Role:
+    # The role's name comes from its path. `ignore` marks the field as dropped on purpose.
     record.ignore("Name")
     role = Role(
         certificate=record.text("Certificate"),

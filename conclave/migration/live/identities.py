@@ -86,6 +86,7 @@ def _fetch_groups(copier: Copier, namespaces: Sequence[str]) -> dict[str, tuple[
             outcome = Copied(folder + group_id)
             if group := copier.fetch(_GROUP, outcome):
                 groups[group_id] = namespace, group
+            # This reports only a failed read. A group that was read gets another outcome when it is copied.
             copier.record(outcome, _GROUP.name)
     return groups
 
@@ -99,6 +100,7 @@ def _copy_group(copier: Copier, namespace: str, group: Fields) -> Copied:
             fields[name] = _copied_ids(copier, members)
             lost_count += len(members) - len(fields[name])
     outcome = _copy_identity(copier, namespace, _GROUP, fields)
+    # `skip` only reports what is missing. Unlike `fail`, it keeps the `result`, so the group still counts as copied.
     if lost_count:
         outcome.skip(f"Members that are not copied are missing from it: {lost_count}.", "Add them when they exist.")
     return outcome
@@ -114,10 +116,10 @@ def _copy_identity(copier: Copier, namespace: str, kind: Kind, fields: Fields) -
     outcome = Copied(f"{namespace}identity/{kind.path}/{fields['name']}")
     copier.put(kind, fields, outcome)
     stored = outcome.stored or {}
-    wanted = {(copier.new_ids.get(each["mount_accessor"]), each["name"]) for each in _aliases(fields)}
-    # If the target has a different entity or group of this name, that may be somebody else, who must not get the
-    # memberships. A common alias shows that both are the same.
-    if outcome.result or any((each["mount_accessor"], each["name"]) in wanted for each in _aliases(stored)):
+    source_aliases = {(copier.new_ids.get(each["mount_accessor"]), each["name"]) for each in _aliases(fields)}
+    # Only an object in `new_ids` becomes a member of the copied groups. If the target has a different entity or group of this
+    # name, `result` is empty. That may be somebody else, so it gets the memberships only if both have an alias in common.
+    if outcome.result or any((each["mount_accessor"], each["name"]) in source_aliases for each in _aliases(stored)):
         copier.new_ids[fields["id"]] = (stored or fields)["id"]  # In a dry run, the source's id stands in.
     if not outcome.result:  # It is left out.
         return outcome
@@ -125,6 +127,7 @@ def _copy_identity(copier: Copier, namespace: str, kind: Kind, fields: Fields) -
         try:
             _copy_alias(copier, f"{namespace}identity/", kind.path.removesuffix("/name"), alias, outcome)
         except Refused as error:
+            # The command fails, but the entity or group is copied. `fail` would count it as left out.
             outcome.is_failure = True
             outcome.skip(f"An alias is left out: the target refuses {error}", error.remedy(BY_HAND))
     return outcome
@@ -159,6 +162,7 @@ def _copy_alias(copier: Copier, mount: str, owner: str, alias: Fields, outcome: 
         if not has_owner:
             body = wanted | {"mount_accessor": accessor, "canonical_id": outcome.stored["id"]}
             found = _create_alias(copier, f"{mount}{owner}-alias", body, outcome)
+    # `found` is the competing alias or the new one. It is None if the alias has another owner.
     if not _is_wanted_alias(found, accessor, wanted):
         outcome.is_failure = True
         outcome.skip(f"Its alias at {place} is different on the target, or has another owner.", CONFLICT_REMEDY)

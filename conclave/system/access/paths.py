@@ -57,10 +57,14 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read", *, is_exac
         relative = ("metadata/" if requested.is_listing else "data/") + relative
         path = start + relative
         correction = f"{start} is a kv-v2 mount, so policies see the API path: {path}"
-    # `judged` also makes sure that the mount's engine is loaded, which `_route` needs. `exists` is None if no route serves
-    # the request. `exists()` returns None if the route does not tell a creation from an update.
+    # `judged` must come before `_route`, because it also makes sure that the mount's engine is loaded.
     _, _, exists = judged(ctx, path, requested, {})
-    # `exists()` raises if the record's name is invalid. A route that looks for the record does tell the two apart.
+    # Policies judge a write as "create" only at a route that checks whether its record exists:
+    #
+    #   `exists` is None           no route serves the request, which is reported below
+    #   `exists()` returns None    the route has no such check, so every write is an "update"
+    #   it returns a bool          the route has the check
+    #   it raises                  the route has the check, and the record's name is invalid
     with suppress(RequestError):
         if requested is Operation.CREATE and exists is not None and exists() is None:
             ctx.warn('at this path, every write counts as "update", even one that creates something')
@@ -88,6 +92,7 @@ def _is_name_of_secret(relative: str, requested: Operation) -> bool:
     # `destroy/` and `undelete/` serve only writes. So a read of "delete/old" must mean the secret of that name.
     is_write = requested in (Operation.CREATE, Operation.UPDATE)
     folders = ("config/",) if is_write else ("config/", "delete/", "destroy/", "undelete/")
+    # With `is_open=False`, `may_be_kv_path` tells whether the first segment is exactly that of a route, such as "data".
     return relative.startswith(folders) or not may_be_kv_path(relative, is_open=False)
 
 

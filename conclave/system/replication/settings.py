@@ -88,6 +88,7 @@ def adopt_settings(view: StateView, *, with_access: bool) -> None:
     adopted = received_settings(view)[name]
     before = read_fixed(view, ADOPTED_KEY, ArchiveSettings)
     if not with_access:
+        # Both keep their old `aws`. So the received access still differs from the adopted one, and a later call copies it.
         changed = structs.replace(changed, aws=archives[name].aws)
         adopted = structs.replace(adopted, aws=before.aws if before else {})
     # The first adopted settings are stored only together with their access. With an empty `aws`, all of the primary's keys
@@ -109,6 +110,7 @@ def settings_after_promotion(view: StateView) -> ArchiveSettings:
     if lacks_settings(view):
         return structs.replace(own, retain=RETAIN_MAX)
     theirs = received_settings(view).get(name, own)
+    # `keeping` adjusts the interval and `retain`, to keep as many backups as the primary, for at least as long.
     own = own.keeping(theirs.interval_seconds, theirs.retain)
     return structs.replace(own, is_append_only=own.is_append_only or theirs.is_append_only)
 

@@ -339,6 +339,8 @@ class Control:
         """
         if self.is_changed:
             return self._typed_value()
+        # Three similar names meet here. `field.is_kept`: the write may always omit this field. `can_keep`: it can keep the
+        # stored secret, unless certain other fields change. `is_kept`: this very write does keep the secret.
         loses_secret = bool(self.waiver) and not (self.is_waived or is_kept)
         if loses_secret:
             self.can_keep = False  # The control now asks for the secret; see `placeholder`.

@@ -50,6 +50,8 @@ def preview_of(ctx: RequestContext) -> Preview | None:
     with suppress(RequestError):  # The handler rejects the request at its release.
         if preview := engine.preview_change(ctx.for_mount(mount), location.relative_path):
             return msgspec.structs.replace(preview, read_path=mount.path + preview.read_path)
+    # The engine has no preview, so the revision is a hash of the state. A request for credentials, such as "creds/web", is
+    # bound to the state of its role, even if it is a read.
     role = _role_behind(engine, location.relative_path)
     is_write = ctx.request.operation in (Operation.UPDATE, Operation.PATCH, Operation.DELETE)
     if not (role or is_write):
@@ -99,12 +101,13 @@ def _stored_state(read: InnerRead, ctx: RequestContext) -> object:
     shown = read.data() or {}  # This runs the read, which fills `records.paths`.
     write = read.route(Operation.UPDATE)
     fields = fields_of(write.declaration.fields) if write and write.declaration.fields else ()
-    paths = {path for path in records.paths if path and not path.endswith("/")}
+    record_paths = {path for path in records.paths if path and not path.endswith("/")}
+    # The text fields of the write that the read does not show, such as a password. Those of the schedule never count.
     hidden = {field.name for field in fields if field.kind == "string"}.difference(shown, _SCHEDULE)
-    if paths:
+    if record_paths:
         has_schedule = any(map(shown.get, _SCHEDULE))
         if not has_schedule or hidden.intersection(ctx.request.parameters()):
-            return {path: records.get(path) for path in paths}
+            return {path: records.get(path) for path in record_paths}
     setting_names = [field.read_name or field.name for field in fields]
     return {name: shown[name] for name in ("accessor", *setting_names) if name in shown}
 
@@ -114,11 +117,17 @@ def has_changed(preview: Preview | None, held: HeldRequest) -> bool:
     revision = held.approval.revision
     if preview is None or revision == preview.revision:
         return False
-    # The revisions differ. That means a change, unless release 0.4.0 has stored the request: it stored no revision, or for a
-    # patch or a deletion only a hash of the changed keys' names. Then the time of the last write decides.
-    # The wall clock may have jumped since the request, so its date is the earlier one by the clocks of then and of now.
+    # The revisions differ. That means a change, unless release 0.4.0 has stored the request:
+    #
+    #   the stored revision                                 the object has changed if
+    #   none (0.4.0)                                        it was written after the request
+    #   a hash of the changed keys' names (0.4.0, for a     it was written after the request or at an unknown time, or the
+    #   patch or a deletion)                                names differ now
+    #   any other                                           always, because that is no hash of the names
     view = held.view
     created_ns = held.token.created_ns
+    # `created_ns` is the cluster's time, and `updated_ns` the wall clock's. The wall clock may have jumped since the request.
+    # So `created_ns` is converted with the clocks of then and with those of now, and the earlier date counts.
     sent_wall_ns = min(view.to_wall(created_ns), view.to_wall(created_ns, as_of_ns=view.now_ns))
     is_written_since = preview.updated_ns > sent_wall_ns
     if revision is None:

@@ -61,13 +61,15 @@ async def own_reader(view: StateView, runtime: Runtime) -> Reader:
 
 
 async def is_deleted(reader: Reader, subject: Subject) -> bool:
-    """Tell whether a subject is the entity of a deleted user or AppRole, which release 0.6.0 has left to a successor."""
+    """Tell whether a subject is the entity of a deleted user or AppRole, which release 0.6.0 has left behind."""
+    # A new user or AppRole of the same name would get that entity, and so its grants.
     entity = reader.entity(subject.id) if subject.kind is SubjectKind.ENTITY else None
     logins = (await read_person(reader, entity)).logins if entity else []
     for login in logins:
         is_role = login.mount.type == "approle"  # After a change of its role id, it exists without being usable.
         if login.is_usable or (is_role and await reader.call(login.mount, f"role/{login.name}", Operation.READ)):
             return False
+    # `NOT_LOADED` means that this node cannot load an auth method, so some logins are unknown.
     could_read_all = NOT_LOADED not in reader.incomplete
     return bool(logins) and could_read_all
 
@@ -142,6 +144,7 @@ class Changes:
     @property
     def gaps(self) -> list[str]:
         """Sentences about the holders and policies that the client cannot see."""
+        # Caveats are left out: they are limits that every response has, whatever the client may see.
         hidden = set(self._reader.incomplete).difference(self._reader.remarks["caveats"])
         return [f"some holders of grants are not checked: {each}" for each in sorted(hidden)]
 
@@ -195,8 +198,11 @@ class _Checker:
         newer: dict[str, Policy | None] = {
             name: None for name in names if name not in old and self._reader.grants.policy(name)
         }
-        holder = structs.replace(holder, withheld=frozenset())  # All of a token's grants count in full.
+        # A token's `withheld` grants permit nothing. For this comparison, they count in full.
+        holder = structs.replace(holder, withheld=frozenset())
+        # `today` has the holder's policies and grants, narrowed to the rules that can matter at the former grants' paths.
         today = await near.inputs(holder, newer)
+        # `rules` has only a policy's own rules, not those of its `grant`. So a policy without any is a grant.
         is_lone_grant = len(today.policies) == 1 and not today.policies[0].rules
         if is_lone_grant:
             return ""  # A grant that meets no other rule means the same in both releases.
@@ -252,6 +258,7 @@ class _Checker:
         if name.endswith(APPROVERS):  # The right to approve the requests of the grant with the rest of this name.
             is_former = stored or reader.grants.former_text(name.removesuffix(APPROVERS))
             return _Written(Policy(name, APPROVING), Policy(name, APPROVING)) if is_former else None
+        # A former grant that is not converted yet is still a stored policy. After its conversion, `former_text` has its text.
         text = stored.text if stored else reader.grants.former_text(name)
         rules = unpack_rules(stored.packed_rules) if stored and stored.packed_rules else rules_of(text)
         former_paths = {each.path for each in rules}
@@ -296,6 +303,7 @@ class _WithCopies(RuleSet):
                 break
             is_by_grants = all(map(GRANT_POLICY.fullmatch, rule.permissions.policies))
             is_merged = rule.path == with_copies[0].path and rule.permissions.control_group and is_by_grants
+            # `only_grants` is not about grants: it means that the rule has capabilities, but no `deny` and no condition.
             is_restriction = not rule.permissions.only_grants
             if is_restriction and not is_merged:
                 return originals

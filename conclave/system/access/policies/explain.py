@@ -35,6 +35,7 @@ from conclave.sdk.names import ROOT
 
 LOSERS_MAX: Final = 50
 """The most rules without effect that an explanation names."""
+# The capability that each operation needs.
 NEEDED: Final = {operation: operation.value for operation in Operation}
 _TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 # The routes for approvals need no approval themselves. Otherwise, each approval would need another.
@@ -99,6 +100,7 @@ def explain(query: Query) -> Explanation:
     acl = _compiled(query, more=[])
     if acl.is_root:
         return Explanation(is_allowed=True, reason=f"the policy {ROOT!r} allows everything", deciding=[], outranked=[])
+    # With `is_approved`, a request counts as allowed even if it needs an approval first.
     if _is_allowed(acl, query, is_approved=True):
         return _allowance(acl, query)
     return _denial(acl, query)
@@ -106,6 +108,7 @@ def explain(query: Query) -> Explanation:
 
 def _allowance(acl: Acl, query: Query) -> Explanation:
     """Explain a request that is allowed at once, or after an approval."""
+    # `of` adds a slash to the path of a listing, and leaves every other target as it is.
     target = query.target.of(query.operation)
     deciding, losers = _ranked_rules(acl, query, refusing=None)
     reason = _why_allowed(query, target.path, deciding)
@@ -156,9 +159,11 @@ def _ranked_rules(acl: Acl, query: Query, refusing: Covering | None) -> tuple[_R
     written = _written_rules(query)
     granted = _granted_rules(query)
     covering = acl.covering(target)
+    # What the grants do here: `rules` are those that add a right, `guards` the written rules that restrict these, and
+    # `stopped` has each other rule of a grant, paired with the written rule that stops it.
     effect = acl.effect(target)
     stopped = [(rule, cause) for rule, cause in effect.stopped if query.operation in rule.permissions.capabilities]
-    is_written = bool(covering) and query.operation in covering[0].permissions.capabilities
+    is_in_written_rule = bool(covering) and query.operation in covering[0].permissions.capabilities
     deciding: _Rules = []
     if refusing is not None:
         deciding_written = [refusing]
@@ -166,7 +171,7 @@ def _ranked_rules(acl: Acl, query: Query, refusing: Covering | None) -> tuple[_R
         deciding_written = list(effect.guards)
         adding = _rules_in(effect.rules, granted)
         deciding = [(policy, rule) for policy, rule in adding if query.operation in rule.capabilities]
-    elif stopped and not is_written:  # A grant would give the right, so the written rule that stops it decides.
+    elif stopped and not is_in_written_rule:  # A grant would give the right, so the written rule that stops it decides.
         _, stopping = stopped[0]
         deciding_written = [stopping]
     else:
@@ -357,6 +362,8 @@ def _why_denied(query: Query, path: str, deciding: _Rules, result: Permissions |
     granted = {capability for _, rule in deciding for capability in rule.capabilities}
     if "deny" in granted:
         return f"denied by {where}"
+    # A rule with a zero expiration grants nothing. Its listed capabilities still count here, so that the reason names the
+    # expiration instead of a missing capability.
     has_zero_expiration = any(rule.has_zero_expiration for _, rule in deciding)
     if query.is_granted:
         granted.add(NEEDED[query.operation])
@@ -437,6 +444,8 @@ def _at_directory(acl: Acl, path: str) -> frozenset[str]:
 
 
 def _merged(path: str, capabilities: set[str], kept: list[Rule]) -> Rule:
+    # The new rule takes the conditions on parameters and wrapping from the first kept rule that has any. It has the event
+    # types of all kept rules, and never expires.
     conditions = [rule for rule in kept if not rule.is_plain]
     event_types = frozenset(each for rule in kept for each in rule.event_types)
     merged = conditions[0] if conditions else Rule(path, frozenset())

@@ -230,9 +230,8 @@ def _fields(route: Route, past: Mapping[str, Any], present: Mapping[str, Any]) -
     fields: dict[str, Any] = {}
     for each in structs.fields(route.fields):
         name = each.encode_name
-        if (
-            name not in values
-        ):  # The snapshot lacks it, and today it is missing or already empty, like a policy's `ttl` of 0.
+        if name not in values:
+            # The snapshot lacks the field, and today it is missing or already empty, like a policy's `ttl` of 0.
             continue
         # A field is omitted if both its present value and its recovered value are the default.
         will_be_set = each.default != values[name]

@@ -48,7 +48,9 @@ def recover_secret(ctx: RequestContext, source: Source) -> Step:
     if data is None:
         raise NotFound("the snapshot has no such secret, or the secret was deleted at that time")
     is_same_secret = engine is past_engine and name == past_name and not is_copy(ctx)
+    # With `past`, kv version 2 also gives a removed secret its settings back, such as its custom metadata.
     past = source if is_same_secret else None
+    # Only the requests that `recover_folder` sends skip an equal secret. A request for a single secret always writes.
     skips_equal = ctx.request.snapshot is not None and ctx.request.snapshot.is_in_folder
 
     def write(step: MountContext) -> Response:
@@ -137,6 +139,8 @@ async def _known_names(ctx: RequestContext, source: Source) -> Callable[[str], A
     # The token's policies name paths from the token's own namespace, so the mount's path must start there, too.
     home = ctx.view.above(ctx.token_record.namespace_id)
     mount_path = source_path_of(ctx).removeprefix(home.namespace.path).removesuffix(source.location.relative_path)
+    # *Disclosures* are the operations that show the names of secrets, such as a list or a read. Without them, the engine
+    # has no folders to recover, and `_names_below` rejects the request.
     disclosures = () if engine.searchable is None else engine.searchable.disclosures
     visibility = Visibility(acl_of(home, ctx.token_record), mount_path, disclosures, folder)
 
@@ -148,6 +152,7 @@ async def _known_names(ctx: RequestContext, source: Source) -> Callable[[str], A
     async def is_known(name: str) -> bool:
         await approach(folder + name)
         await asyncio.sleep(0)
+        # `with_data` is how much the client may see of a secret that has data. Any level above `NOTHING` includes its name.
         return visibility.access(folder + name).with_data > Detail.NOTHING
 
     await approach(folder)

@@ -57,8 +57,10 @@ class NamespaceSealOperations:
     """The seals of namespaces."""
 
     namespace_keys: NamespaceKeys
+    # The web interface does not offer the paths that start like this (`Engine.unlisted`).
     unlisted = ("namespaces",)
 
+    # This read changes nothing. `writes=True` sends it to the leader, because only the leader has the entered shares.
     @operation("namespaces/{name}/seal-status", read=True, writes=True, works=Works.IN_NAMESPACES)
     def namespace_seal_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether a child namespace is sealed, and the progress of its unsealing."""
@@ -109,6 +111,7 @@ class NamespaceSealOperations:
             emit_namespace(inner.view, "namespace/unseal", namespace)
             return Response()
 
+        # The record comes first: `share` expects it to be committed. It then keeps the key, and sends it to the other nodes.
         await ctx.atomically(mark_unsealed)
         await self.namespace_keys.share(namespace.id, key)
         return _status(seal, Progress(), is_sealed=False)

@@ -51,6 +51,7 @@ class Invite(Struct):
     address: Annotated[
         str,
         Meta(description="The new machine, as HOST:PORT, or HOST for port 8200. Its cluster port is one higher."),
+        # A policy that denies a host denies it with every port. To be allowed, an address must match as it is written.
         normalized(machine.host_of, only_denies=True),
     ]
     ttl: Annotated[Seconds | None, Meta(description="The invitation's lifetime, at most an hour; `1h` by default.")] = (
@@ -75,6 +76,7 @@ class InvitationOperations:
     )
     def create_invitation(self, ctx: RequestContext, body: Invite) -> Response:
         """Invite one machine to join the cluster. This replaces an earlier invitation for its address."""
+        # If the cluster is stopped because it has lost writes, only an operation token may invite (`core/state/loss.py`).
         require_trusted_token(ctx.view, ctx.token_record)
         host, port = machine.parse_address(body.address)
         ttl_ns = int((body.ttl or TTL_SECONDS_MAX) * NANOSECONDS)
@@ -145,6 +147,7 @@ class InvitationOperations:
             }
             return Response(self._settings(view, invited) | node_settings | tls | seal)
 
+        # `conclude` runs `admit` as the request's last atomic step, and returns its response after the commit.
         return await ctx.conclude(lambda step: admit(core_context(step).view))
 
     async def _remove_replaced(self, node_id: str) -> None:

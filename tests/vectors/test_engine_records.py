@@ -61,7 +61,7 @@ KEYRING = keyring.Keyring(keyring.Key(PUBLIC, KeyPair({}, b"k"), 1, 2, 3), None,
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (KEY, "dc0015" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_REFERENCES) + "c2c3c2c2" + "00" + "a0"),
+        (KEY, "dc0014" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_REFERENCES) + "c2c3c2c2" + "00"),
         (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "95a169a16ec4016ba170a0" + "a169"),
         (
             Role("ca", "u", "*", ttl=1, max_ttl=2, allow_user_certificates=True, allow_subdomains=True),

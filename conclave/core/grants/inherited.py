@@ -5,8 +5,8 @@ also makes the subject's requests wait for approvers, even if a policy permits t
 for such a grant. A grant names its object by a *place*: the id of a mount, and a path in that mount. It is stored in its
 *home*: the namespace of that mount, or one above it.
 
-A grant ends when its role or key is deleted, and does not cover another name or mount. So without this module, somebody
-could back up a transit key, restore it under another name, and use it there without an approval.
+A grant ends when its role or key is deleted. So without this module, a deleted transit key would need no approval after its
+restore. Only the place of the restore counts. A backup comes from the client, so it must not choose whose grants are copied.
 
 Only the approvals return, not the grants' rights, because somebody may have removed those meanwhile. This module finds the
 approvals in the live state. `system/backup/recovery/approvals.py` adds those that only a snapshot has.
@@ -19,15 +19,11 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.grants.endings import homes_of
-from conclave.core.grants.levels import WILDCARD, terms_of
 from conclave.core.grants.records import Grant
 from conclave.core.grants.store import Grants
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import PLACEHOLDER
-from conclave.sdk.engine.levels import Grantable
-from conclave.sdk.errors import InvalidRequest
 
 RESTORED: Final = (
     "The approvals of its grants apply again, but the grants give no rights; see `conclave access grants`."
@@ -35,39 +31,15 @@ RESTORED: Final = (
 """The warning for a client whose request has brought approvals back."""
 
 
-def inherit_approvals(
-    view: StateView, mount: Mount, kind: Grantable, name: str, *, old_mount_uuid: str, old_name: str
-) -> bool:
-    """Give a restored role or key the approvals of its old place, and those of a deleted object at its new place.
-
-    Returns whether any approval was added.
-
-    Args:
-        mount, name: where the object is restored.
-        old_mount_uuid, old_name: where it was when the backup was made.
-
-    Raises:
-        InvalidRequest: an approval must be added, but its rules would take `name` for a pattern, as with "app*".
-    """
-    path = _path_of(kind, name)
-    old_place = (old_mount_uuid, _path_of(kind, old_name))
-    new_place = (mount.uuid, path)
+def inherit_approvals(view: StateView, mount: Mount, path: str) -> bool:
+    """Give an object that is restored at a path the approvals of a deleted one there; return whether it lacked any."""
     lacking = []
     for home, _ in homes_of(view):
         present = {_approval_key(each) for each in Grants(home).at(mount.uuid, path) if each.has_approval}
-        for old in _approvals_at(home, (old_place, new_place)):
-            # A backup can name any mount, even one of another engine, whose grants have other levels.
-            if old.level not in kind.levels:
-                continue
-            # A grant's terms are its rules. Their paths contain the object's name, so they are made again for the new name.
-            terms = terms_of(kind, name, old.level, has_approval=True)
-            grant = structs.replace(old, mount_uuid=mount.uuid, path=path, terms=terms)
+        for old in _approvals_at(home, mount.uuid, path):
+            grant = structs.replace(old, mount_uuid=mount.uuid)
             if _approval_key(grant) not in present:
                 lacking.append((home, grant, mount))
-    if lacking and WILDCARD.search(name):
-        raise InvalidRequest(
-            f"its approvals cannot apply to {name!r}, which rules take for a pattern; use another name"
-        )
     put_approvals(lacking)
     return bool(lacking)
 
@@ -112,22 +84,15 @@ def binds(grant: Grant, today: StateView) -> bool:
     return grant.has_approval and not has_expired
 
 
-def _approvals_at(home: StateView, places: Iterable[tuple[str, str]]) -> Iterator[Grant]:
-    """Yield the unexpired approvals that a home keeps for these places, including those under disabled copies."""
-    for mount_uuid, path in places:
-        for stored_uuid in ids_with_approvals(home, mount_uuid):
-            for grant in Grants(home).at(stored_uuid, path):
-                # `at` ignores case and a final slash, so it can also find the grants of another object.
-                if grant.path == path and binds(grant, home):
-                    yield grant
+def _approvals_at(home: StateView, mount_uuid: str, path: str) -> Iterator[Grant]:
+    """Yield the unexpired approvals that a home keeps for a place, including those under disabled copies."""
+    for stored_uuid in ids_with_approvals(home, mount_uuid):
+        for grant in Grants(home).at(stored_uuid, path):
+            # `at` ignores case and a final slash, so it can also find the grants of another object.
+            if grant.path == path and binds(grant, home):
+                yield grant
 
 
 def _approval_key(grant: Grant) -> tuple[str, str, str, int]:
     """Return a value that is equal for two approvals on one mount if they are duplicates."""
     return grant.subject.id, grant.path, grant.approvers_id, grant.expires_ns
-
-
-def _path_of(kind: Grantable, name: str) -> str:
-    # For example, the pattern "keys/{name}" and the name "orders" give "keys/orders". The replacement is a function, because
-    # `sub` would interpret the backslashes in a string.
-    return PLACEHOLDER.sub(lambda _: name, kind.pattern)

@@ -2,14 +2,13 @@
 
 `restore` also takes the backups of Vault and OpenBao (`vault_backups.py`).
 
-A *grant* on a key can require that other people approve each use (`sdk/engine/levels.py`). A backup and a restore must not be
-a way around that, so a restored key needs the approvals of its original. To find the original, a backup has the uuid of its
-mount. A backup without one, such as Vault's, counts as a backup of the mount that restores it.
+A *grant* on a key can require that other people approve each use (`sdk/engine/levels.py`). A deleted key that is
+restored under its name needs those approvals again. Under another name, or in another mount, it is a new key, as after an
+export and an import.
 """
 
 import base64
 import binascii
-import re
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Final
 
@@ -45,7 +44,6 @@ VAULT_CHARACTERS_MAX: Final = 5 << 20
 BODY_BYTES_MAX: Final = VAULT_CHARACTERS_MAX + (64 << 10)
 _JSON_START: Final = "ey"
 """How a JSON object starts in base64. Vault's backups are JSON; Conclave's start with the byte `BACKUP_VERSION`."""
-_MOUNT_UUID: Final = re.compile("[0-9a-f-]{0,36}")
 
 
 class Backup(Struct):
@@ -78,7 +76,6 @@ class BackupOperations(Engine):
             raise InvalidReference("1 error occurred:\n\t* exporting is disallowed on the policy\n\n")
         if not key.allows_plaintext_backup:
             raise InvalidReference("1 error occurred:\n\t* plaintext backup is disallowed on the policy\n\n")
-        key = msgspec.structs.replace(key, backup_mount_uuid=ctx.mount.uuid)
         packed = bytes([BACKUP_VERSION]) + msgspec.msgpack.encode(key)
         return Response({"backup": base64.b64encode(packed).decode()})
 
@@ -144,7 +141,7 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     key = await ctx.in_thread(lambda: _unpacked(ctx, body.backup, is_foreign=is_foreign))
     _reject_external(key)
     name = name or key.name
-    if not name or "/" in name or not key.is_sound or not _MOUNT_UUID.fullmatch(key.backup_mount_uuid):
+    if not name or "/" in name or not key.is_sound:
         raise InvalidRequest("the backup is corrupt, or the name is invalid")
     keyset.check_capacity(list(key.versions.values()))
     if body.auto_rotate_period is not None:
@@ -156,9 +153,8 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     def put(step: MountContext) -> Response:
         if keyset.find(step, name) is not None and not body.force:
             raise InvalidRequest(f"1 error occurred:\n\t* key {name!r} already exists\n\n")
-        keep(step, msgspec.structs.replace(key, name=name, backup_mount_uuid=""))
-        original_mount_uuid = key.backup_mount_uuid or step.mount.uuid
-        step.inherit_approvals(keyset.GRANTABLE, name, old_mount_uuid=original_mount_uuid, old_name=key.name)
+        keep(step, msgspec.structs.replace(key, name=name))
+        step.inherit_approvals(f"keys/{name}")
         return Response()
 
     return put

@@ -99,7 +99,6 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     # Whether keys are derived by HMAC with a counter instead of HKDF. Vault does so for its oldest and its imported keys.
     has_counter_kdf: bool = False
     last_vault_nonce_version: int = 0  # up to this version, convergent nonces ignore associated data, as in Vault
-    backup_mount_uuid: str = ""  # only in a backup: the mount that has written it
 
     @cached_property
     def kind(self) -> KeyType:

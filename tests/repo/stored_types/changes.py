@@ -33,9 +33,6 @@ CHANGES: Final[dict[str, Change]] = {
     "engines.database.records:Connection.defaults_to_tls": _SAFE_DEFAULT,
     "engines.database.records:Connection.defaults_to_scram": _SAFE_DEFAULT,
     "engines.database.records:Role.needs_statements": _SAFE_DEFAULT,
-    "engines.transit.keyset:Key.backup_mount_uuid": Harmless(
-        "only backups have it, and an older node restores without it"
-    ),
     "engines.kubernetes.roles:Role.has_implied_limit": _SAFE_DEFAULT,
     "engines.pki.issuance.roles:Role.is_within_max_ttl": _SAFE_DEFAULT,
 }

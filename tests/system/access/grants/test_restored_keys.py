@@ -1,13 +1,7 @@
 """A transit key that returns from a backup has the approvals that it had."""
 
-import base64
-
-import msgspec
 import pytest
-from msgspec import structs
 
-from conclave.engines.transit.keyset import Key
-from conclave.sdk.errors import InvalidRequest
 from tests.support.grants import grant, join, listed, put_policy, remove, result_of, rule
 from tests.system.loaded_snapshots import loaded
 
@@ -30,14 +24,8 @@ def bind(vault, **fields):
     grant(vault, "alice", "use", KEY, approval="leads", **fields)
 
 
-def use(client, name="orders", mount="transit"):
-    return result_of(client.write, f"{mount}/encrypt/{name}", {"plaintext": "YQ=="})
-
-
-def with_origin(backup, origin):
-    packed = base64.b64decode(backup)
-    key = structs.replace(msgspec.msgpack.decode(packed[1:], type=Key), backup_mount_uuid=origin)
-    return base64.b64encode(packed[:1] + msgspec.msgpack.encode(key)).decode()
+def use(client, name="orders"):
+    return result_of(client.write, f"transit/encrypt/{name}", {"plaintext": "YQ=="})
 
 
 @pytest.mark.parametrize("route", ["restore", "restore/orders"])
@@ -63,29 +51,6 @@ def test_a_key_that_replaces_its_successor_has_its_approval(vault, alice, backup
     assert use(alice) == "approval"
 
 
-@pytest.mark.parametrize("is_deleted", [False, True])
-@pytest.mark.parametrize(("mount", "name"), [("transit", "copy"), ("other", "orders"), ("other", "copy")])
-def test_a_key_has_its_approval_under_another_name_and_in_another_mount(vault, alice, backup, mount, name, is_deleted):
-    vault.mount("transit", "other")
-    bind(vault)
-    if is_deleted:
-        vault.delete(KEY)
-
-    vault.write(f"{mount}/restore/{name}", {"backup": backup})
-
-    assert use(alice, name, mount) == "approval"
-
-
-def test_a_key_of_a_disabled_mount_has_its_approval_in_a_new_one(vault, alice, backup):
-    bind(vault)
-    vault.delete("sys/mounts/transit")
-    vault.mount("transit")
-
-    vault.write("transit/restore", {"backup": backup})
-
-    assert use(alice) == "approval"
-
-
 @pytest.mark.usefixtures("backup")
 def test_a_key_that_moves_back_from_a_recovered_mount_has_its_approval_once(vault, alice):
     bind(vault)
@@ -97,16 +62,6 @@ def test_a_key_that_moves_back_from_a_recovered_mount_has_its_approval_once(vaul
     vault.delete("sys/mounts/old")
 
     assert (use(alice), len(listed(vault))) == ("approval", 1)
-
-
-@pytest.mark.parametrize("name", ["orders", "copy"])
-def test_a_backup_that_names_no_mount_counts_as_one_of_this_mount(vault, alice, backup, name):
-    bind(vault)
-    vault.delete(KEY)
-
-    vault.write(f"transit/restore/{name}", {"backup": with_origin(backup, "")})
-
-    assert use(alice, name) == "approval"
 
 
 def test_a_key_has_the_approval_that_it_got_after_an_earlier_restore(vault, alice, backup):
@@ -150,33 +105,20 @@ def test_neither_a_plain_grant_nor_an_expired_approval_returns(vault, alice, bac
 
 
 def test_a_key_gets_no_approval_of_one_whose_name_has_another_case(vault, alice, backup):
-    vault.write("transit/keys/Orders")
-    grant(vault, "alice", "use", "transit/keys/Orders", approval="leads")
+    vault.write("transit/keys/Copy")
+    grant(vault, "alice", "use", "transit/keys/Copy", approval="leads")
 
     vault.write("transit/restore/copy", {"backup": backup})
 
     assert use(alice, "copy") == "yes"
 
 
-@pytest.mark.parametrize("name", ["*", "+", "or*"])
-def test_an_approval_does_not_spread_to_other_keys_by_a_name_that_is_a_pattern(vault, backup, name):
+@pytest.mark.parametrize("target", ["transit/restore/copy", "other/restore/orders"])
+def test_a_restore_at_another_place_adds_no_grant_and_tells_of_none(vault, backup, target):
+    vault.mount("transit", "other")
     bind(vault)
+    before = listed(vault)
 
-    with pytest.raises(InvalidRequest, match="another name"):
-        vault.write("transit/restore", {"backup": backup, "name": name})
+    response = vault.write(target, {"backup": backup})
 
-    assert vault.list("transit/keys") == ["orders"]
-
-
-def test_a_backup_with_an_invalid_mount_is_rejected(vault, backup):
-    with pytest.raises(InvalidRequest, match="corrupt"):
-        vault.write("transit/restore/copy", {"backup": with_origin(backup, "a//b")})
-
-
-def test_a_backup_that_names_a_mount_of_another_engine_gets_none_of_its_approvals(vault, alice, backup):
-    grant(vault, "alice", "read", "secret/keys/orders", approval="leads")
-    origin = vault.read("sys/mounts/secret").data["uuid"]
-
-    vault.write("transit/restore/copy", {"backup": with_origin(backup, origin)})
-
-    assert use(alice, "copy") == "yes"
+    assert (listed(vault), response.warnings) == (before, [])

@@ -192,6 +192,7 @@ class Housekeeping:
                 self._in_snapshot_since[peer] = now
 
     async def _check_members(self) -> None:
+        # `is_leader` holds from the election on. `NodeState.LEADER` follows once the entries of earlier terms are applied.
         if self._driver.node_state is NodeState.LEADER:
             await self._members.promote_chosen(self._clock())
             await self._members.remove_dead(self._clock())
@@ -205,6 +206,8 @@ class Housekeeping:
         self._sender.expire(has_receiver=bool(self._driver.peers_in_snapshot()))
         if self._is_compacting:
             return
+        # `retained` and `cap` are the indexes at which the newest `TRAILING_BYTES` and `HARD_CAP_BYTES` of the log begin.
+        # `pinned` is the index of a snapshot in transfer. `compaction.py` says what the log keeps for each of them.
         facts = LogFacts(
             first=self._log.first_index,
             last=self._log.last_index,

@@ -193,6 +193,7 @@ class Archive(Objects):
         """Read the few segments in which another history would show: segment 1, and those before a gap in the numbers."""
         async with contextlib.aclosing(self.segment_pages(0)) as pages:
             listed = await anext(pages, None) or {}
+        # Retention deletes old segments, but never a claim. So a gap after one of the head's claims is normal.
         before_gaps = (it for it in listed if it + 1 not in listed and it < head.number and it not in head.claims)
         numbers = [1, *before_gaps][:READS_AT_ONCE]
         try:
@@ -406,12 +407,13 @@ class Archive(Objects):
         newest: Header | None = None  # the end of the newest period, once the search has passed it
         async with contextlib.aclosing(self._period_ends(last_number)) as ends:
             async for end in ends:
-                # Unless a base is a reset, its first date is also the last date of the previous period. The objects of
-                # either period may be lost, so a survey chooses.
+                # A base's first date is also the last date of the previous period, and the objects of either period may be
+                # lost. So a survey chooses. The exception is a *reset*: a base that replaces the state, as after a restore.
                 if date_ns == end.base.since_ns and not end.base.is_reset:
                     return None
                 if Period(end.base, end).covers(date_ns):
                     found = await self._bisect(end, lambda header: header.until_ns >= date_ns)
+                    # `is_ahead`: measured by the cluster's time, the wall clock of `found` was ahead of that of `newest`.
                     has_clock_jumped = (newest and is_ahead(found, newest)) or await self._skips(found, date_ns)
                     return None if has_clock_jumped else found
                 newest = newest or end
@@ -446,6 +448,7 @@ class Archive(Objects):
         listed: list[int] | None = None
         claims: tuple[int, ...] = ()
         while number:
+            # A claim before all bases is not read. No replay needs it, and its KMS key may be gone: claims are never deleted.
             is_unneeded = number in claims and precedes_bases(number, await self.bases())
             if not is_unneeded and (header := await self._header(number)):
                 yield header
@@ -461,6 +464,7 @@ class Archive(Objects):
 
     async def _bisect(self, end: Header, is_far_enough: Callable[[Header], bool]) -> Header:
         """Return the first segment of a period that fulfils a condition, as its end does."""
+        # `base.segment` is the period's first segment. `base.first_segment`, where its replay begins, can be earlier.
         low = end.base.segment
         high = end.number
         while low < high:

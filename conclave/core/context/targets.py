@@ -75,6 +75,7 @@ def normal_of(view: StateView, location: Location, match: Match, typed_path: str
         values[name], folds_by_name[name] = _normal_name(view, mount, spelling, values[name])
         if not spelling.keeps_typed:
             arguments[name] = values[name]
+        # If this placeholder ends the route, "a/" and "a" are one path. The target notes which of them the client has sent.
         if spelling.trims_slashes and declared.pattern.endswith(f"{{{name}...}}"):
             slash = Slash.TRIMMED if (typed_path or location.path).endswith("/") else Slash.OMITTED
     path = _filled(declared.pattern, values)
@@ -91,9 +92,12 @@ def normal_of(view: StateView, location: Location, match: Match, typed_path: str
 def _normal_name(view: StateView, mount: Mount, spelling: Spelling, typed: str) -> tuple[str, dict[int, Fold]]:
     """Return a placeholder's normal value, and the fold of each of its segments."""
     normalize = spelling.chosen_by(view.mount_storage(mount.uuid)) if spelling.chosen_by else spelling.normalize
+    # A name whose normal spelling would be empty stays as it was typed.
     value = normalize(typed.strip("/") if spelling.trims_slashes else typed) or typed
     inner: Mapping[int, Fold] = {}
-    if spelling.path_in and not is_system_path(path := spelling.path_in(value)):  # A lease's id starts with a path.
+    # A name can start with the path of another request: the lease id "database/creds/App/ID" starts with
+    # "database/creds/App". That part gets the normal spelling and the folds of its own route.
+    if spelling.path_in and not is_system_path(path := spelling.path_in(value)):
         target = as_target(target_at(view, path))
         value = target.path + value.removeprefix(path)
         inner = target.folds
@@ -185,6 +189,8 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
     names = _names(location, pattern, values)
     starts = _starts(location, pattern, values)
     own = plan.target or Target(location.path)
+    # `near` has the prefixes of the other routes' paths. If no rule could deny a path with such a prefix, the ACL does not
+    # call `others`. An empty tuple disables that shortcut.
     firsts = _first_segments(type(engine), group)  # type: ignore[arg-type]  # mypy doubts that a class is hashable.
     near = tuple(location.mount_path + each for each in firsts)
     if near and len(path) + len(new_context().request.body) > SHORT_CHARACTERS_MAX:
@@ -221,15 +227,19 @@ class _OtherRoutes(Struct):
         operation = self.ctx.request.operation
         own = self.location.relative_path
         seen = {own.rstrip("/") if operation.is_listing else own}
+        # The request's own values come first, and then each other set that names the same object, such as its id.
         for values in (self.values, *engine.other_names(self.ctx, self.location.relative_path, self.values)):
             for pattern in (each for each in group if all(values.get(name) for name, _ in PLACEHOLDER.findall(each))):
                 check_path_length(path := _filled(pattern, values))
+                # The path may not fit its own pattern, as when a value with a slash fills a placeholder for one segment.
                 match = match_of(engine, path, operation) if compile_pattern(pattern).fullmatch(path) else None
                 if path not in seen and match is not None and match.declaration.operation is operation:
                     seen.add(path)
                     yield self._target(pattern, values, match, is_use=group in engine.using_routes)
 
     def _target(self, pattern: str, values: Mapping[str, str], match: Match, *, is_use: bool) -> Target:
+        # `is_use`: a write at this route only uses its object, as signing uses a key. A read and an update of the path are
+        # then one request, and `twin` names the other of these two operations.
         at = self.location
         path = _filled(pattern, values)
         normal = normal_of(self.view, Location(at.mount_path + path, at.mount, path, at.namespace), match)
@@ -255,7 +265,9 @@ class _OtherRoutes(Struct):
             path = _filled(write.pattern, self.values)
             names = _names(self.location, write.pattern, self.values)
             target = Target(self.location.mount_path + path, names=names, fields=write.fields)
+            # With `needs_grant`, a rule must permit this write. Otherwise, its rules can only restrict the request.
             yield structs.replace(target, operation=Operation.UPDATE, needs_grant=write.needs_grant)
+            # `exists` returns None for a path at which create and update are the same.
             if write.needs_grant and self.engine.exists(self.ctx, path) is False:
                 yield structs.replace(target, operation=Operation.CREATE, needs_grant=True)
 

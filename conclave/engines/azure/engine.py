@@ -94,14 +94,19 @@ class Azure(Engine):
     """Service principals of Azure."""
 
     type = "azure"
+    # `access grant` offers the level `use` for a role, which permits reading its credentials.
     grantable = (usable("roles/{name}", {"creds/{name}": "read"}),)
+    # A request for credentials that waits for an approval runs only if its role has not changed meanwhile.
     subjects = (Subject("creds/{name}", role="roles/"),)
+    # A role can be copied back from a snapshot. `as_written` turns the data of its read into the fields of a write.
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     spellings = (Spelling("creds/{name}", str.lower),)
+    # Reports cover the roles, an invalid rotation schedule, and each role that has the mount's own application.
     reported = (REPORTED_ROLES, CHECKED_SCHEDULE)
     reviewed = (Reviewed(REPORTED_ROLES, risks_of_role),)
     importer = "conclave.engines.azure.importing:AzureImporter"
     calls_outside = True
+    # A restore reports it if the snapshot has another client secret than the live account.
     compared = (COMPARED_ACCOUNT,)
 
     # -- configuration --
@@ -158,6 +163,7 @@ class Azure(Engine):
         """Create or change a role. It needs `azure_roles`, `azure_groups` or `application_object_id`."""
         async with applications.role_lock(ctx, name):
             azure = _session(ctx)
+            # `latest` reads in a new step, so it sees what was written during the wait for the lock.
             before = await latest(ctx, ROLES.path(name), Role) or Role()
             role = await resolved(azure, _subscription(ctx), changed(before, body))
             check_not_own(ctx, role)
@@ -197,6 +203,7 @@ class Azure(Engine):
 
     # -- credentials --
 
+    # Clients send a read, but it stores a lease. So it declares `writes`, and runs on the leader.
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str) -> Response:
@@ -226,7 +233,8 @@ class Azure(Engine):
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         held = lease.read(Credential)
-        # Azure takes a while to show a change everywhere. A wait for that must not stop the mount's other jobs.
+        # Azure takes a while to show a change everywhere. The core would take that error for an outage, and stop the mount's
+        # other jobs. With `retried_alone`, only this job waits.
         with retried_alone():
             if held.is_password:
                 await passwords.revoke(_session(ctx), held.name)

@@ -6,7 +6,7 @@ twice, or the name of an account that somebody else has created. For such a name
 * Its creations and deletions run one at a time.
 * The lease records whether the account may have existed before. If so, a *rollback* leaves the account; that is the
   revocation of a lease whose request has failed.
-* The *holders* are the leases whose requests have got the account. While there are any, no other lease deletes it.
+* The *holders* are the leases whose requests have got the account. While there are any, only a holder deletes it.
 
 A `Plugin` is the driver for one type of database.
 """
@@ -75,7 +75,8 @@ def creation_of(role: Role, plugin: type[Plugin]) -> list[str]:
     """Return the statements that create a role's accounts; none if it cannot have any."""
     if has_statements(role.creation_statements):
         return role.creation_statements
-    # `unsafe_creation` is Vault's default, which gives too many rights. Only stored and imported roles keep it.
+    # `unsafe_creation` is Vault's default, which gives too many rights. Only an older or imported role that relies on it
+    # keeps it. Every other role has `needs_statements`.
     if plugin.unsafe_creation and not role.needs_statements:
         return plugin.unsafe_creation
     return plugin.default_creation
@@ -130,7 +131,8 @@ async def revoke(ctx: MountContext, lease: HeldLease) -> None:
         return
     async with locked(ctx, [_holders_path(account)], "the account"):
         holders = _holders(ctx, account)
-        # A lease that is no holder, as after a failed request, deletes the account only if it cannot be anybody else's.
+        # A holder always runs the revocation, even if other holders remain. A lease that is no holder, as after a failed
+        # request, does so only if the account cannot be anybody else's.
         may_belong_to_others = bool(holders) or account.may_preexist
         if key in holders or not may_belong_to_others:
             await _delete(ctx, account)
@@ -144,7 +146,9 @@ async def _delete(ctx: MountContext, account: Account) -> None:
     plugin = await load_plugin(stored_connection(ctx, account.db_name).plugin)
     creation = role.creation_statements
     revocation = role.revocation_statements
-    if account.may_preexist and not has_statements(revocation):  # The default would drop it.
+    # The role may have lost its revocation statements since. The plugin's default would drop an account that may have
+    # existed before, so the statements that the lease has stored apply.
+    if account.may_preexist and not has_statements(revocation):
         revocation = account.revocation_statements
     # A plugin with standard placeholders needs no check here: it rejects a placeholder without a value itself, and then
     # locks the account out.

@@ -43,8 +43,9 @@ async def call[T](ctx: MountContext, name: str, operation: str, work: Callable[[
         try:
             return await work(ctx.resource(CONNECTIONS.path(name), settings, open_plugin))
         except NotReached as error:
-            # The settings may have changed during the login, as when a rotation replaces the password. Then the new ones get
-            # another attempt.
+            # Nothing was sent: the database is unreachable, or has rejected the login. `NotReady` and `NotAdmitted` are kinds
+            # of this error. The settings may have changed during the login, as when a rotation replaces the password. Then
+            # `NotReady` gives the new ones another attempt.
             if settings != settings_of(ctx, stored_connection(ctx, name)):
                 raise NotReady(*error.messages) from None
             raise

@@ -123,6 +123,9 @@ class KeyOperations(Engine):
 
     type = "transit-keys"
 
+    # `keep` stores a key, and schedules its next automatic rotation; `forget` deletes both. `@hints` only affects the web
+    # interface, where people confirm the sentence in `destroys` before the request is sent.
+
     list_keys = KEYS.lister("List the names of all keys.", at=("keys", "keys/"))
 
     @operation("keys/{name}", read=ReadKey)
@@ -131,6 +134,7 @@ class KeyOperations(Engine):
         key = or_not_found(keyset.find(ctx, name))
         return described(ctx, key, batches.decoded(body.context))
 
+    # `edits=False` tells the web interface that this write only creates.
     @operation("keys/{name}", update=CreateKey)
     @hints(edits=False)
     async def create_key(self, ctx: MountContext, name: str, body: CreateKey) -> Step:
@@ -208,6 +212,7 @@ class KeyOperations(Engine):
         """Delete a key softly: it cannot be used until it is restored."""
         return _mark(ctx, name, is_soft_deleted=True)
 
+    # The empty `destroys` says that nothing is lost, so the web interface asks for no confirmation.
     @operation("keys/{name}/soft-delete-restore", update=True)
     @hints(destroys="")
     def restore_soft_deleted(self, ctx: MountContext, name: str) -> Response:

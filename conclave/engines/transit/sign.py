@@ -57,6 +57,7 @@ _SOURCES: Final = ("platform", "seal", "all")
 class Item(Struct):
     """One message of a batch."""
 
+    # `MISSING` tells an omitted input from an empty one, which is a valid message.
     input: str = MISSING
     signature: str = ""
     hmac: str = ""
@@ -168,6 +169,7 @@ class SignOperations(Engine):
 
     type = "transit-sign"
 
+    # Clients send these requests as updates, but they change no record. With `writes=False`, any node serves them.
     @operation("sign/{name}", update=Sign, writes=False)
     @operation("sign/{name}/{algorithm}", update=Sign, writes=False)
     def sign(self, ctx: MountContext, name: str, body: Sign, algorithm: str = "") -> Response | Later:
@@ -344,7 +346,15 @@ def _rules(ctx: Context, body: Sign, algorithm: str, key_type: str) -> Signature
 
 def _check_prehashing(ctx: Context, key_type: str, hash_name: str, scheme: str, *, is_prehashed: bool) -> None:
     """Check that the key fits a request that has hashed its input, or that names no ordinary hash."""
-    if hash_name == MU:  # The input is ML-DSA's "message representative", which the client has computed.
+    # With the hash `MU`, the input is ML-DSA's "message representative", which the client has computed.
+    #
+    #   hash       prehashed   Ed25519    ML-DSA     RSA, ECDSA
+    #   MU         yes         error      accepted   error
+    #   MU         no          error      error      error
+    #   none       yes         error      warning    accepted only for RSA with pkcs1v15
+    #   none       no          accepted   accepted   error
+    #   ordinary   yes         error      warning    accepted
+    if hash_name == MU:
         if not (is_prehashed and key_type.startswith("mldsa-")):
             raise InvalidRequest(f"hash_algorithm={MU} requires prehashed=true and an ML-DSA key")
     elif key_type == "ed25519" and is_prehashed:
@@ -390,7 +400,7 @@ def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item | Sign) -> di
 
 
 def _sign_item(key: Key, wanted: int, rules: SignatureRules, item: Item) -> dict[str, Any]:
-    """Sign an item of a batch, where Vault spells the public key's field without an underscore."""
+    """Sign an item of a batch. Its public key is also in `publickey`, Vault's name there."""
     data = _sign(key, wanted, rules, item)
     if key.is_derived:
         data["publickey"] = data["public_key"]

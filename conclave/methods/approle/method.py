@@ -207,12 +207,15 @@ class Credentials(Struct):
 class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
-    # `Engine` in `sdk/engine/base.py` explains each of these declarations.
     type = "approle"
+    # Creating or destroying a secret id only uses the mount. It does not stop a deletion of the mount that awaits approval.
     transient_writes = ("*secret-id", "*/destroy")
+    # A role can be read in a snapshot, and copied back from there with its role id. The role id can be read there, too.
     recoverable = (Recoverable("role/{role_name}", role_id=StoredRoleId(ROLES.path, Role)),)
     snapshot_reads = ("role/{role_name}/role-id",)
+    # A mount that is recovered from a snapshot does not get these directories, so it has no secret ids.
     leased = ("accessor/", "orphaned/", "secret/")
+    # A restore reports the role ids and secret ids that it makes valid again.
     compared = (
         Compared(Loss.OLD_LOGINS, "role/", Role, values=lambda role: (role.role_id, role.key)),
         Compared(
@@ -227,10 +230,13 @@ class AppRole(Engine):
     )
     reported = (roles_in("role/", is_lower_case=True),)
     importer = "conclave.methods.approle.importing:AppRoleImporter"
+    # The web interface does not offer the paths of single fields.
     unlisted = ("role/{role_name}/{field}",)
+    # A worker or a standby may run these handlers, so they must have no effect outside their transaction.
     preparable = frozenset({"login", "renewal", "generate_secret_id", "set_secret_id"})
     has_roles = True
     spellings = (Spelling("role/{role_name}", str.lower),)
+    # The core calls `sweep` for each record in this directory, about once a minute.
     swept = "secret/"
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
@@ -247,6 +253,7 @@ class AppRole(Engine):
 
     @override
     def login_alias(self, ctx: Context, path: str) -> str | None:
+        # The lockout counts failed logins by the result, the role id. With "", the request does not count as a login.
         if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is rejected
             return ""
         sent, _unknown_names = decode_fields(Credentials, ctx.request)
@@ -339,6 +346,7 @@ class AppRole(Engine):
         if role is not None:
             delete_with_tokens(ctx, body, ROLES.path(role_name), "role_name", role_name)
             ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
+            # A later role with this id gets a new entity. With `will_return`, it keeps the old one, unless that has grants.
             ctx.end_account(role.role_id, will_return=body.keep_tokens)
             if ctx.storage.exists(f"secret/{role.key}/"):
                 ctx.storage.put(f"orphaned/{role.key}", b"")  # unusable from now on, and deleted in the background
@@ -733,6 +741,7 @@ def _use(ctx: Context, role: Role, sent: Credentials) -> SecretId:
     if secret is None or secret.has_ended(ctx):
         raise _rejection(sent)
     _check_source(ctx, role.secret_id_bound_cidrs, secret.bound_cidrs)
+    # 0 means unlimited uses. So the last use removes the secret id, instead of counting down to 0.
     if secret.uses_left == 1:
         _remove(ctx.storage, role.key, hashed)
     elif secret.uses_left:

@@ -131,7 +131,9 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    # A user can be read in a snapshot, but not copied back from there; `obstacle` is the reason.
     recoverable = (Recoverable("users/{username}", obstacle="a user needs a new password"),)
+    # A restore reports the users whose old passwords it makes valid again.
     compared = (
         Compared(
             Loss.OLD_LOGINS,
@@ -143,8 +145,10 @@ class Userpass(Engine):
     )
     spellings = (Spelling("login/{username}", str.lower),)
     names_ignore_case = True
+    # A worker or a standby may run a renewal.
     preparable = frozenset({"renewal"})
     importer = "conclave.methods.userpass.importing:UserpassImporter"
+    # The web interface generates no pages for these routes.
     unlisted = ("users/{username}/policies", "change-password")
 
     exists = exists_in(USERS)
@@ -237,7 +241,7 @@ class Userpass(Engine):
         If somebody else changes a user's password, the old one may have been stolen. So this revokes the user's tokens,
         unless `keeps_tokens` is set.
         """
-        # This holds if the password is the same, and no other request has changed it meanwhile.
+        # Nothing changes if the write repeats the user's password, and no other request has replaced the hash meanwhile.
         if new.same_as == user.password_hash:
             return user
         if not (keeps_tokens or self._is_own(ctx, username)):
@@ -247,6 +251,7 @@ class Userpass(Engine):
     def _is_own(self, ctx: MountContext, username: str) -> bool:
         return self.login_alias(ctx, ctx.login_path()) == username.lower()
 
+    # With `is_granted`, a token needs no rule for this route. A `deny` still applies.
     @operation("change-password", update=PasswordChange, is_granted=True)
     async def change_own_password(self, ctx: MountContext, body: PasswordChange) -> Step:
         """Change the password of the token's own user. A wrong `current_password` counts as a failed login."""
@@ -308,7 +313,9 @@ async def _authenticated(ctx: MountContext, name: str, password: str) -> User:
         return user
 
     current = await ctx.atomically(replace_hash)
-    if current != user:  # Another login has replaced the hash first, or the user was changed.
+    # Another login may have replaced the hash first, or the user may have been changed. The password must then fit the hash
+    # that is stored now; `_verified` raises if it does not.
+    if current != user:
         await ctx.in_thread(lambda: _verified(current, password, has_failed))
     assert current is not None, "no password fits a missing user"
     return current

@@ -53,6 +53,8 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
     """
     try:
         await _keep_claiming(follower, is_forced=is_forced)
+    # `UnverifiedClaim` is a claim whose tag this cluster cannot check. It is a `StorageError`, too, so it must be caught
+    # first: `force` alone must not override it.
     except (_Superseded, UnverifiedClaim) as error:
         if not ignores_claim:
             raise InvalidRequest(str(error)) from error
@@ -62,7 +64,9 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
         if not is_forced:
             kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest
             raise kind(f"cannot promote: {error}; force=true proceeds without the archive") from error
-        # A cluster whose jobs are paused may be a copy of the real secondary, so it must not own the archive either.
+        # A forced promotion has no claim, but normally still makes this cluster the archive's owner. There are two
+        # exceptions. `Unpaired`, a kind of `StorageError`, means that this cluster has no part in the archive any more. And a
+        # cluster whose jobs are paused may be a copy of the real secondary.
         is_unpaired = isinstance(error, Unpaired) or follower.vault.jobs.is_paused
         await follower.become_primary(owns_archive=not is_unpaired)
         return UNCLAIMED.format(error)

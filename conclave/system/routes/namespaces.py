@@ -78,6 +78,7 @@ class Unlock(Lock):
 class NamespaceOperations:
     """The namespaces' part of `sys/`."""
 
+    # The web interface generates no pages for the routes that start like these.
     unlisted = ("internal/", "namespaces")
 
     @operation("namespaces", list=Page, works=Works.IN_NAMESPACES)
@@ -90,6 +91,7 @@ class NamespaceOperations:
         """List the namespaces at all levels below, oldest first."""
         return _scanned(ctx, body)
 
+    # With `is_granted`, a token needs no rule for this route.
     @operation("internal/ui/namespaces", read=True, is_granted=True, works=Works.IN_NAMESPACES)
     def visible_namespaces(self, ctx: RequestContext) -> Later:
         """List the child namespaces in which the client's token has any permission."""
@@ -168,6 +170,7 @@ class NamespaceOperations:
 class NamespaceLockOperations:
     """The locks of namespaces."""
 
+    # The web interface generates no pages for these routes.
     unlisted = ("namespaces",)
 
     @operation("namespaces/api-lock/lock", update=Lock, works=Works.IN_NAMESPACES)
@@ -182,6 +185,8 @@ class NamespaceLockOperations:
         emit_namespace(ctx.view, "namespace/lock", namespace)
         return Response({"unlock_key": key})
 
+    # A locked namespace serves only the first form, with which it unlocks itself. `_lockable` rejects a `path` in the body
+    # that leads from there to a namespace below.
     @operation("namespaces/api-lock/unlock", update=Unlock, works=Works.IN_NAMESPACES | Works.IN_LOCKED_NAMESPACES)
     @operation("namespaces/api-lock/unlock/{path...}", update=Unlock, works=Works.IN_NAMESPACES)
     def unlock_namespace(self, ctx: RequestContext, body: Unlock, path: str = "") -> Response:

@@ -93,11 +93,14 @@ async def checked(
     # These are the settings with this cluster as the owner, or None if it may only read the archive.
     writable = await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced)
     if writable:
+        # A place is *known* if the settings named it before. It keeps its mark, so lost backups are noticed. With
+        # `may_begin_again`, a place that has had segments, and no longer reaches its mark, counts as new instead.
         is_known_place = writable.url == archive.store.url()
         if is_known_place and may_begin_again and not settings.may_be_empty:
             is_known_place = await reaches(archive, writable.mark)
         if is_known_place:
-            # `owned` sets `may_be_empty` if it finds no segment. But if a known place has had segments, that is a loss.
+            # `may_be_empty` says that an archive without segments is normal, and `owned` sets it if it finds none. But if
+            # a known place has had segments, they are lost, so the flag must stay False.
             writable = structs.replace(writable, may_be_empty=writable.may_be_empty and settings.may_be_empty)
         else:  # The settings of a new place have no `url`.
             writable = structs.replace(writable, url="", mark=Mark())
@@ -107,6 +110,7 @@ async def checked(
         if base_count > settings.retain:
             settings = structs.replace(settings, retain=min(base_count, RETAIN_MAX))
     if keeps_bases and takes_over:
+        # The newest segment has its owner's interval and `retain`. `keeping` retains at least as many bases, for as long.
         newest = await newest_header(archive)
         if newest and newest.retention:
             settings = settings.keeping(*newest.retention)

@@ -42,6 +42,7 @@ async def compare_paths(ctx: PageContext, name: str) -> Response:
     if not typed:
         return ctx.render("kv/compare.html", **values)
     try:
+        # `like` completes a folder with the name of the left secret: for "dev/db", "prod/" means "prod/db".
         right = (await place_at(ctx, typed)).like(left)
     except InvalidRequest as error:
         return ctx.render("kv/compare.html", status=400, **values | {"error": filters.message(error)})
@@ -51,6 +52,7 @@ async def compare_paths(ctx: PageContext, name: str) -> Response:
 async def _comparison(ctx: PageContext, *places: Place) -> dict[str, Any]:
     """Return the template's values for the left and the right place. A page has the keys after the query's `after`."""
     secrets = [await place.store.secret(place.name) for place in places]
+    # Each state has the secret's values, or only its keys if the token may not read the values.
     states = [await secret.comparable() for secret in secrets]
     sides = list(zip(secrets, states, strict=True))
     after = ctx.query.get("after")

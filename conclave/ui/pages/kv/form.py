@@ -81,6 +81,7 @@ class Editor:
         salt = new_salt(store.ctx)
         draft = Draft.of(fingerprint_key(store.ctx, salt), snapshot.data)
         is_large = len(draft.rows) > ROWS_MAX
+        # `base` can stay empty: the draft has the fingerprints, and `render` takes them from there.
         start = Start(
             is_new=secret is None, mode="closed" if is_large else "rows", version=snapshot.version, salt=salt, base={}
         )
@@ -123,6 +124,7 @@ class Editor:
         elif len(file.values.keys() | {row.key for row in self.draft.rows}) > ROWS_MAX:
             self.errors["dotenv"] = f"this editor takes at most {ROWS_MAX} keys"
         else:
+            # Rows with other keys stay. Each existing row that gets a value from the file gets this note.
             self.draft.set_values(file.values, "Replaced from the .env file.")
             for key, value in file.values.items():
                 self.dotenv_warnings += [*file.sentences(key), *warnings_about(key, value)]

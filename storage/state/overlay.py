@@ -25,13 +25,6 @@ Keys have 32 bytes or more. The first 16, the *prefix*, identify their directory
 such a table is not one of the state's two. Layers are grouped by prefix, so that a listing reads only its own directory.
 
 All methods except `FlushJob.run` run on one thread. The overlay decrypts nothing and knows nothing of consensus.
-
-The *feed* has four forms. Callbacks (`subscribe`) get each write set, or each changed key of a directory. `followers` get the
-puts and deletes of one directory, and learn when the state is replaced. Other caches only compare a number with the one that
-they have stored: `revision` changes with any committed record, and `versions[prefix]` with the records of one directory.
-
-An *outcome* is the encrypted response in the entry of a forwarded request. Recent ones are kept, so that a standby whose
-leader has died can learn whether its request took effect.
 """
 
 import logging
@@ -65,6 +58,8 @@ SAMPLED_RECORDS_MIN: Final = 256
 """The least number of records among which `has_records` chooses the one that it remembers."""
 VERSION_BITS: Final = 64
 """Enough for each of `Overlay.versions`."""
+# An *outcome* is the encrypted response in the entry of a forwarded request. Recent ones are kept, so that a standby whose
+# leader has died can learn whether its request took effect.
 OUTCOMES_MAX: Final = 16_384
 OUTCOME_BYTES_MAX: Final = 32 << 20
 OUTCOME_AGE_NS_MAX: Final = 120 * 10**9
@@ -74,7 +69,8 @@ _RECORD_OVERHEAD_BYTES: Final = 200  # a layer's dictionary entry and objects, f
 type _Layer = defaultdict[bytes, dict[bytes, bytes | None]]  # prefix -> key -> value; None: deleted
 type KeyCallback = Callable[[int, bytes], None]
 type WriteSetCallback = Callable[[int, WriteSet], None]
-_BEHIND_ALL: Final = b"\xff" * 64  # behind a prefix: greater than every key under it, as these are shorter
+# Appended to a prefix, this is greater than every key under that prefix, because keys are shorter.
+_BEHIND_ALL: Final = b"\xff" * 64
 _versions: Final = count(1)
 
 
@@ -178,7 +174,7 @@ class Overlay:
         now_ns: the clock of the newest write set.
         staging_since: the index of the entry that began the staged state; 0 if there is none.
         swapped_at: the index of the last swap since this object was created or the state was replaced; 0 if there was none.
-        followers: by 16-byte prefix. Each is told of the committed changes under it, as long as anything else refers to it.
+        followers: caches, by 16-byte prefix. Each gets the committed changes under its prefix. The references are weak.
         versions: a number for each 16-byte prefix. A committed change under it gives it one that this process has never used.
     """
 
@@ -318,9 +314,13 @@ class Overlay:
                     if not records:
                         del proposed[prefix]
 
-    # -- a state that comes through the log --
+    # -- staging a snapshot that is being restored --
 
     def _take_staged(self, index: int, write_set: WriteSet) -> None:
+        # BEGIN          empties the staging table, and begins a staging
+        # PUTS           adds records to that table; ignored if no staging has begun
+        # SWAP, REWIND   makes that table the live one if it has all `stage_count` records; otherwise like ABANDON
+        # ABANDON        empties that table, and ends the staging
         if write_set.stage is Stage.PUTS:
             if self.staging_since:
                 self._batch.take(1 - self._live, write_set.puts)
@@ -381,6 +381,8 @@ class Overlay:
         changes: dict[bytes, bytes | None] = {}
         for layer in reversed(self._layers):
             changes.update(layer.get(prefix, {}))
+        # `below` has the keys of the state on disk. `_below_from` remembers which of them `changes` replaces. So the proposed
+        # changes, which may still be dropped, are added only afterwards.
         below = self._below_from(prefix, start, changes) if changes else self._below(prefix, start)
         if uncommitted and prefix in self._proposed:
             changes = changes | {key: value for key, (_, value) in self._proposed[prefix].items()}
@@ -509,7 +511,7 @@ class Overlay:
 
     def _update_layers(self) -> None:
         """Compute the layers that a read consults, newest first, and whether they hide the state below."""
-        # For `_below_from`: for each directory, the key below which the layers replace all of the state.
+        # For `_below_from`, by prefix: the layers replace or delete all of the state's keys that are lower than this key.
         self._passed: dict[bytes, bytes] = {}
         batches = (self._batch,) if self._job is None else (self._batch, self._job.batch)
         layers: list[_Layer] = []
@@ -526,6 +528,13 @@ class Overlay:
         return iter(()) if self._is_below_hidden else self._state.keys(prefix, start, self._live)
 
     # -- the feed --
+    #
+    # The *feed* tells caches of committed changes, in four forms:
+    #
+    #   `subscribe`         a callback gets each write set, or each changed key of a directory
+    #   `followers`         a cache (not a follower in Raft) gets one directory's changes, and learns of a replaced state
+    #   `revision`          a number that changes with any record; a cache compares it with the one that it has stored
+    #   `versions[prefix]`  the same, for the records of one directory
 
     @overload
     def subscribe(self, prefix: bytes, callback: KeyCallback) -> Callable[[], None]: ...
@@ -569,7 +578,7 @@ class Overlay:
 
     def _publish(self, index: int, write_set: WriteSet) -> None:
         versions = self.versions
-        followed = self._key_callbacks
+        key_callbacks = self._key_callbacks
         reported = []
         if write_set.puts or write_set.deletes:
             self.revision.number = next(_versions)
@@ -578,7 +587,7 @@ class Overlay:
             prefix = key[:PREFIX_BYTES]
             if prefix in versions:
                 versions.drop(prefix)  # The next lookup draws a new number.
-            if prefix in followed:
+            if prefix in key_callbacks:
                 reported.append(key)
         if self.followers:
             self._tell_followers(write_set)
@@ -586,7 +595,7 @@ class Overlay:
         for on_write_set in tuple(self._write_set_callbacks):
             on_write_set(index, write_set)
         for key in reported:
-            for on_key in tuple(followed.get(key[:PREFIX_BYTES], ())):
+            for on_key in tuple(key_callbacks.get(key[:PREFIX_BYTES], ())):
                 on_key(index, key)
 
     # -- flushing --

@@ -67,14 +67,16 @@ class Entry(Struct, frozen=True):
     Attributes:
         key: the hash of its request.
         path: of its request, from /v1/ on.
-        parent: the token whose expiry or revocation also evicts this entry; "" for an orphan token.
+        parent: `requester`, but "" for an orphan token.
         requester: the token of its request.
         accessor: of the token in the response.
     """
 
     key: bytes
     path: str
+    # The entry is stored and served only while the agent manages its parent.
     parent: str
+    # Evicting the requester also evicts this entry, even that of an orphan token. Only `_orphan_children` cuts this tie.
     requester: str
     accessor: str
     lease: Lease
@@ -216,6 +218,7 @@ class Cache(Worker):
         auth = response.get("auth") or {}
         parent = "" if auth.get("orphan") else token
         with self._lock:
+            # `lease.token` is the new token, or for a secret the request's token. It is empty if that request had none.
             if lease.token and self._manages(parent) and self._check_room(body):
                 self._entries[key] = Entry(
                     key=key,

@@ -64,7 +64,9 @@ class LdapImporter(Importer):
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
         held = Record(lease.internal_data)
+        # Only the lease of a check-out names a library set.
         leased = _library_lease(ctx, held, lease) if "set_name" in held.fields else _dynamic_lease(held)
+        # With `TARGET`, the lease's revocation waits while the directory is unreachable.
         return ImportedLease(leased, target=TARGET)
 
 
@@ -73,6 +75,7 @@ def _import_config(ctx: ImportContext, record: Record) -> None:
     # `take` returns stored fields by the names of the API. In a keyword argument, the value is the name that Vault stores.
     fields = ldap.take(
         *_CONNECTION_FIELDS,
+        # These are the fields that Vault's engine stores without using them.
         *ONLY_SHOWN,
         case_sensitive_names="CaseSensitiveNames",
         enable_samaccountname_login="EnableSamaccountnameLogin",
@@ -87,7 +90,9 @@ def _import_config(ctx: ImportContext, record: Record) -> None:
         rotated_ns=ctx.from_wall(ldap.time_ns("last_bind_password_rotation")),
     )
     ctx.storage.put("config", config)
+    # This copies the schedule for rotating `bindpass`, but does not start it, because the source may still use the password.
     import_root_schedule(ctx, ROOT_ROTATION, record)
+    # A failed check only adds a note to the import's report. The object stays imported.
     with noting_rejection(ctx, "config"):
         check_config(ctx, config)
 
@@ -108,6 +113,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
         password=stored.text("password"),
         last_password=stored.text("last_password"),
         period_seconds=period_seconds,
+        # `counted_ns` is in the cluster's time, and `rotated_ns` is a date. Without a known start, the period begins now.
         counted_ns=ctx.from_wall(period_start_ns) or ctx.now_ns,
         rotated_ns=rotated_ns,
         password_policy=stored.text("password_policy") or record.text("password_policy"),
@@ -152,7 +158,9 @@ def _dynamic_lease(held: Record) -> DynamicLease:
         role=values.text("RoleName"),
         issued_ns=values.integer("IssueTimeSeconds") * NANOSECONDS,
         expires_ns=values.integer("ExpirationTimeSeconds") * NANOSECONDS,
-        seed=b"",  # the source cannot repeat random letters either
+        # The seed makes the random letters in templates repeatable. The source has none, so it cannot repeat them either.
+        seed=b"",
+        # The source has created the entries without escaping the names in their DNs.
         escapes_names=False,
     )
     try:
@@ -200,6 +208,7 @@ def _library_lease(ctx: ImportContext, held: Record, lease: SourceLease) -> Libr
         raise Unsupported(f"its library set {library!r} is not imported", f"change the password of {username!r}")
     account = find(ctx.storage, username)
     if account is None or account.loan is None or account.password != lease.data.get("password"):
+        # No loan has an empty id. So this lease cannot be renewed, and its revocation checks nothing in.
         return LibraryLease(library, username, loan="")
     save(ctx, replace(account, loan=replace(account.loan, accessor=lease.token_accessor)))
     return LibraryLease(library, username, account.loan.id)

@@ -50,6 +50,7 @@ class CertificateOperations(Engine):
 
     type = "transit-certificates"
 
+    # This stores nothing. With `writes=False`, it need not run on the leader.
     @operation("keys/{name}/csr", update=SigningRequest, writes=False)
     def signing_request(self, ctx: Context, name: str, body: SigningRequest) -> Response | Later:
         """Return a certificate signing request for a key."""

@@ -37,13 +37,22 @@ def with_restrictions[S: Struct](
         lifted_if_omitted: the restrictions that this write's client can only lift by omitting them.
         is_blank_omitted: whether an empty string is an omission, because the client sends one for an unset argument.
     """
+    # For example, with a stored `max_ttl` of 10m, which is below the mount's limit:
+    #
+    #   the write                            result   warning
+    #   omits it                             10m      it keeps its stored value
+    #   omits it, with `lifted_if_omitted`   0        it is lifted
+    #   sends 0                              0        it is lifted
+    #   sends 1h                             1h       none
     sent = ctx.request.parameters()
     unset = (None, "") if is_blank_omitted else (None,)
     keepable = {name for name in restrictions if sent.get(name) in unset and name not in lifted_if_omitted}
+    # `binding` is `restrictions` without a `ttl` or `max_ttl` that restricts nothing.
     binding = _binding(ctx, written, restrictions, keeps_max_ttl="max_ttl" in keepable)
 
     kept = {name: value for name, value in binding.items() if name in keepable}
     if changed := sorted(name for name, value in kept.items() if value != getattr(written, name)):
+        # `advise` adds a warning, but unlike `warn` it leaves an empty response its status 204.
         ctx.advise(f"these omitted fields keep their stored values: {', '.join(changed)}")
     result = structs.replace(written, **kept)
 

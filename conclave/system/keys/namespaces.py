@@ -85,7 +85,8 @@ class NewKey:
         """Add the key to a seal, and store that as the namespace's. The same step must write no value of the namespace."""
         namespace = view.namespace
         keys = _cipher_of(view).require_key()
-        # The seal must still have the earlier keys, and this node must still hold those and the new one.
+        # `keys` are those in effect, and must still be the earlier ones. `namespace_keys` has those in this node's memory,
+        # and must still have the new key, too.
         if keys != self.earlier or view.namespace_keys[namespace.id] != keys + self.key:
             raise Unavailable("the namespace was sealed or restored meanwhile; try again")
         seal = with_new_key(seal, keys, self.key, term=self.term, now_ns=view.now_ns)
@@ -137,6 +138,7 @@ class NamespaceRotation:
         try:
             vault.subscribe(watching, Event.RULES_CHANGED, changed.set)  # another keyring, or the keys of a namespace
             unsealed = vault.reading().barrier.area_ids[AREA_UNSEALED]
+            # `AREA_UNSEALED` has the fingerprint of each unsealed namespace's keys, so it changes with each new key.
             watching.defer(vault.store.overlay.subscribe(unsealed, lambda *_: changed.set()))
             while True:
                 changed.clear()
@@ -166,18 +168,21 @@ class NamespaceRotation:
                 await self._commit(scope, partial(_change_seal, owner.namespace, public_key=b""))
 
     async def _encrypt_again(self, scope: Scope, owner: StateView) -> None:
+        # `pace.commit` runs and commits one step. It pauses first, so that clients keep their rate.
         pace = Pace(self._vault, scope, self._archives)
         visited = set[bytes]()
-        # A mount that is being recovered is in no namespace yet, so the walk below would miss its values.
+        # A mount that is being recovered from a snapshot is in no namespace yet, so the walk below would miss its values.
+        # So this waits for the recoveries that are running now.
         unfinished = owner.root.area(AREA_UNFINISHED_MOUNTS)
         recovering = unfinished.list()
-        while any(map(unfinished.exists, recovering)):  # noqa: ASYNC110  (rare: they are in no namespace yet)
+        while any(map(unfinished.exists, recovering)):  # noqa: ASYNC110  (rare)
             await asyncio.sleep(LOOK_SECONDS)
         # During a round, a mount can move between the namespaces that share this key, and so be missed by the listing.
         # So rounds repeat until one finds no new directory.
         while found := {each async for each in cooperatively(_directories(owner), NAMESPACES_AT_ONCE)} - visited:
             visited |= found
             places = [(directory_id, b"") for directory_id in sorted(found)]  # b"": from its first key
+            # Each step takes directories off `places`, and adds their subdirectories and its own unfinished one.
             while places:
                 await pace.commit(partial(_encrypt_some, owner.namespace.id, places))
         await pace.commit(partial(_change_seal, owner.namespace, has_old_values=False))
@@ -201,7 +206,9 @@ def seal_of(view: StateView) -> NamespaceSeal:
 def _directories(owner: StateView) -> Iterator[bytes]:
     """Yield the ids of all areas and mounts that a namespace's key encrypts."""
     for namespace in chain([owner.namespace], owner.namespaces.descendants(owner.namespace)):
-        if namespace.seal_ids == owner.namespace.seal_ids:  # Otherwise, a seal further down has its own key.
+        # `seal_ids` names the namespaces with a seal, from the top down to this one. If it differs, a seal below `owner`
+        # encrypts this namespace with another key.
+        if namespace.seal_ids == owner.namespace.seal_ids:
             view = owner.within(namespace)
             yield from (view.area(name).directory.id for name in SEALABLE_AREAS)
             for mount in (*view.router.mounts, *disabled_mounts(view)):

@@ -1,12 +1,11 @@
 """Keeps a DR secondary up to date: its active node polls the primary's archive, and replays what is new there.
 
 An *archive* is a continuous backup in a bucket or a directory (`storage/archive/segment.py`). It has *bases*, which are
-snapshots, and numbered *segments* with the log entries since the previous segment. Each segment has a *tag*, a MAC with one
-*key term* of the keyring. Two kinds of segments are special:
+snapshots, and numbered *segments* with the log entries since the previous segment. Two kinds of segments are special:
 
 * A *reset* names a new base that does not follow from the earlier entries, as after a restore.
 * A *claim* is the first segment of a new *owner*, the cluster that writes the archive. A secondary writes one when it is
-  promoted. The *generation* rises with each change of the owner.
+  promoted.
 
 *Pairing* makes a cluster a secondary, and stores its record `Upstream`. Segments then carry the primary's keyring, encrypted
 for each paired secondary. This cluster's *position* in the archive is its record `Progress` (`records.py`).
@@ -197,6 +196,7 @@ class Follower:
             raise
         await self.follow_settings()
         await self.follow_time()
+        # Without an argument, `commit` only waits for the proposed entries. A comparison needs all of them applied.
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
         await failure_of(self._compare(), "cannot compare the state with the archive")
@@ -286,6 +286,7 @@ class Follower:
                 self.archive: Archive = await open_archive(settings, self._allowed_paths)
                 self._settings = settings
             try:
+                # False after a reload, a stop or a promotion. The loop then checks whether it still follows.
                 has_reached_end = await self._read_on()
                 if has_reached_end:
                     return
@@ -309,8 +310,10 @@ class Follower:
             await self.replayer.store(Progress.after(await self._final_segment(progress.number)))
         elif progress.is_diverged:
             await self._load(await self.last_segment(), self.keyring, DIVERGED)
+        # Both branches store a new position, but with the same number. So `progress.number` is still right.
         if now_seconds - listed_seconds < LIST_SECONDS:
-            for number in (progress.number + 1, progress.number + 2):  # With more, it is behind, and reads ahead.
+            # If both segments exist, this cluster may be far behind. `_take_listed` then downloads the rest.
+            for number in (progress.number + 1, progress.number + 2):
                 if (segment := await archive.segment(number)) is None:
                     self._listed_seconds = listed_seconds
                     return True
@@ -341,6 +344,8 @@ class Follower:
         """
         segment = await self.archive.require(number)
         header = segment.header
+        # An *epoch* begins with each rotation that locks out the earlier keys (`storage/archive/epochs.py`). The segment must
+        # be authenticated by a key of the newest epoch.
         is_authentic = is_authentic_since(segment, self.keyring, epoch_of(self.keyring))
         # The segments of release 0.3.0 have neither `stored_generation` nor `is_final`.
         may_be_final = header.is_final or not header.stored_generation
@@ -363,12 +368,13 @@ class Follower:
         upstream = read_upstream(self.replayer.view())
         if header.previous != progress.checksum:
             raise Corrupt(f"segment {header.number} does not follow the segment that this cluster has applied")
-        sent = self._authenticate(segment)
+        sent_keyring = self._authenticate(segment)
         is_after_pairing = upstream is not None and header.number > upstream.segment
-        has_only_other_keyrings = header.keyrings is not None and not sent
+        # If `keyrings` is None, the previous keyrings still apply.
+        has_only_other_keyrings = header.keyrings is not None and not sent_keyring
         if header.is_claim and header.owner == self.vault.membership.cluster_id:
             await self.become_primary(owns_archive=True, claim=header)
-        elif header.is_claim and not sent:
+        elif header.is_claim and not sent_keyring:
             await self._stop(is_superseded=True)
         elif is_after_pairing and has_only_other_keyrings:
             await self._stop(is_revoked=True)
@@ -376,8 +382,9 @@ class Follower:
             if not await self._skip_ahead(is_linked=True):
                 raise Corrupt(f"the archive ends with an older base snapshot than segment {header.number} names")
         else:
+            # This is the usual case. `replay` proposes the entries, and tells whether any of them changes a record.
             await self._require_version(segment)
-            if await self.replayer.replay(segment, sent or self.keyring):
+            if await self.replayer.replay(segment, sent_keyring or self.keyring):
                 self._idle_polls = 0
             names_new_base = header.base.segment == header.number
             if names_new_base:
@@ -404,7 +411,9 @@ class Follower:
         """Check a segment's tag; return the keyring that it has for this cluster."""
         header = segment.header
         sent = self._sent_keyring(segment)
-        # A key term that was retired must not add to the archive. Only a reset that brings a keyring may go back to one.
+        # A segment's *tag* is a MAC with one *key term*, a numbered key of the keyring. The last applied segment has
+        # announced the next term, and so retired the earlier ones. A retired term must not add to the archive. Only a reset
+        # that brings a keyring may go back to one.
         is_retired = header.key_term < self.replayer.progress.next_key_term and not (sent and header.is_reset)
         if not is_retired and self._is_authentic(segment, sent or self.keyring):
             return sent
@@ -413,8 +422,8 @@ class Follower:
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
 
     def _is_authentic(self, segment: Segment, keyring: Keyring) -> bool:
-        # An *epoch* begins with each rotation that locks out the earlier keys (`storage/archive/epochs.py`). This cluster's
-        # keyring can already have a later epoch than the segments that it has applied, so the epoch at its position counts.
+        # The tag must be valid, and its key must not be from before this cluster's epoch. This cluster's keyring can already
+        # have a later epoch than the segments that it has applied, so the epoch at its position counts.
         return is_authentic_since(segment, keyring, epoch_of(self.keyring, self.replayer.progress.next_key_term))
 
     async def _require_version(self, segment: Segment) -> None:
@@ -435,6 +444,7 @@ class Follower:
     @property
     def generation(self) -> int:
         """The generation of the last owner whose state this cluster has; 0 if unknown."""
+        # An archive's *generation* is a number that rises with each change of its owner.
         view = self.replayer.view()
         return max(read_progress(view).generation, read_archives(view)[self.vault.role.archive].generation)
 
@@ -462,9 +472,11 @@ class Follower:
                 owner=self.vault.membership.cluster_id if owns_archive else "",
                 generation=generation,
                 replaced_claim=replaced_claim,
+                # The next three describe the previous owner, so they are reset.
                 ignores_pause=False,
                 is_behind=False,
                 abandoned_ns=0,
+                # Without a claim, this cluster may lack writes in which the old primary has raised its retention.
                 inherits_retention=settings.inherits_retention if role.is_demoting else claim is None,
             )
             store_archives(view, read_archives(view) | {role.archive: settings})
@@ -474,9 +486,11 @@ class Follower:
             for key in (UPSTREAM_KEY, PROGRESS_KEY, RECEIVED_KEY, ADOPTED_KEY):
                 store_fixed(view, key, None)
             if not progress.is_final:
-                note_restore(view)  # The old primary may have got further.
+                # The old primary may have later writes. So this state counts as one that has gone back, as after a restore.
+                note_restore(view)
             retire_earlier_root_keys(view, self.vault.serving_keys())
-            # Without a claim, the old primary may go on in this archive.
+            # Without a claim, the old primary may go on in this archive. So the rotation then starts only a key term, and no
+            # epoch, which would lock out the old primary's keys.
             depth = Depth.EPOCH if claim else Depth.TERM
             rotate(view, self.vault.serving_keys(), depth=depth, may_have_rival=not progress.is_final)
             # A full rotation ends all earlier batch tokens. The primary's keyring can have arrived without the entry of such
@@ -519,14 +533,22 @@ class Follower:
         first = await archive.require(head.header.base.segment)  # the first segment that names the newest base
         base = first.header.base
         keyring = self._sent_keyring(first)
-        # An archive that has lost its end uses numbers again, so a reset also counts as later by its date.
+        # A base is *later* if it is a reset after the position, or if its replay begins beyond the next segment. An archive
+        # that has lost its end uses numbers again, so a reset also counts as later by its date.
         is_later_reset = base.is_reset and (base.segment > progress.number or base.since_ns > progress.until_ns)
         is_later = is_later_reset or base.first_segment > progress.number + 1
+        # The first case that applies decides:
+        #
+        #   the base is later, and has our keyring and a valid tag   it is loaded, unless a check below fails
+        #   another cluster has claimed the archive                  this cluster is superseded, and stops
+        #   the base is later                                        this cluster is no longer paired
+        #   otherwise                                                there is nothing to skip to
         if is_later and keyring and first.is_authentic(keyring):
             await self._require_version(first)
             # If the base lacks the last entry that this cluster has applied, loading it would destroy the only copy.
             if not is_linked and lacks(first.header, progress.time_ns):
                 raise Ahead(AHEAD)
+            # `first.is_authentic` has checked only the tag. This also checks that its key is not from an earlier epoch.
             if not self._is_authentic(first, keyring):
                 raise EndedKeys(ENDED_KEYS)
             await self._load(first, keyring, RELOADING)
@@ -545,6 +567,7 @@ class Follower:
         """Return the first claim that this cluster has not followed. Retention keeps all claims."""
         progress = self.replayer.progress
         claims = head.header.claims
+        # Just after a demotion, `claim` is 0, because the position has only a number.
         followed_number = progress.claim or progress.number
         later_claims = [number for number in claims if number > followed_number]
         if later_claims:
@@ -577,11 +600,11 @@ class Follower:
         """Start a due comparison, or act on its result. It runs beside the replay."""
         if self._comparison is None and self._is_comparison_due:
             self._is_comparison_due = False
-            # `compare` pins the state at this position, and returns a coroutine that compares it with the archive.
-            is_equal = await compare(
+            # `compare` pins the state at this position, and returns a coroutine that tells whether the archive's is equal.
+            comparing = await compare(
                 self.vault, self._scope, self._spool_directory, self.archive, await self.last_segment()
             )
-            self._comparison = self._scope.spawn(is_equal)
+            self._comparison = self._scope.spawn(comparing)
         elif self._comparison is not None and self._comparison.done():
             comparison, self._comparison = self._comparison, None
             if not comparison.result():

@@ -79,6 +79,7 @@ class InspectionOperations:
     """The part of `sys/` for debugging."""
 
     provided: Provided  # Its `diagnostics` tell which of the two settings are on.
+    # The web interface does not offer the paths that start like these.
     unlisted = ("internal/", "raw")
 
     @operation("internal/inspect/router/{tag}", read=True, sudo=True)
@@ -103,6 +104,7 @@ class InspectionOperations:
         assert record is not None, "this path takes a token"
         shown = {
             "client_token_accessor": record.accessor,
+            # `num_uses` is -1 during a token's last use.
             "client_token_remaining_uses": max(0, record.num_uses),
             "connection": {"remote_addr": request.remote_address, "remote_port": request.remote_port},
             "display_name": record.display_name,
@@ -117,6 +119,8 @@ class InspectionOperations:
         }
         return Response({"data": request.query, "req": shown})
 
+    # With `REJECTING_HEADER`, a request whose header names a namespace is rejected at once. With `is_viewable=False`, the web
+    # interface never sends this read just to open a page.
     @operation("raw/{path...}", read=RawRead, sudo=True, works=Works.REJECTING_HEADER)
     @hints(is_viewable=False)
     def read_raw(self, ctx: RequestContext, path: str, body: RawRead) -> Response:

@@ -117,6 +117,7 @@ class ConfigOperations(Engine):
         catalog.save(ctx)
         return self.read_default_issuer(ctx)
 
+    # The web interface asks for a confirmation of a write whose path has "replace". `destroys=""` turns that off.
     @operation("root/replace", update=SetDefault)
     @hints(title="Replace the default issuer", destroys="")
     def replace_root(self, ctx: Context, body: SetDefault) -> Response:

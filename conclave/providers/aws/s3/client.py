@@ -94,6 +94,7 @@ class S3Client:
 
     def __init__(self, settings: S3Settings, environment: Mapping[str, str]) -> None:
         self._endpoint = endpoint = bucket_endpoint(settings, environment)
+        # `keeps_body` affects only `HttpClient.call`. `_attempt` uses `stream` instead, and reads each body itself.
         self._http = HttpSettings(endpoint.origin, _authorities(environment), trusts_system=True, keeps_body=False)
         self._key = fixed_key(settings, environment)  # the access key; if None, botocore finds the node's credentials
         sts_region = endpoint.region if endpoint.is_amazon else environment.get("AWS_REGION", "")
@@ -131,6 +132,7 @@ class S3Client:
         # botocore reads a profile's key only once, but another program may renew it. So the next call reads it again.
         if codes & _OLD_KEY_CODES:
             self._node = self._new_credentials()
+        # A PUT can fail with the status 200, and an error in its body.
         if reply.is_success and call.method == "PUT" and codes:
             raise ObjectStoreError(call.rejection(reply))
         if reply.is_success and _is_foreign(call, reply):
@@ -253,6 +255,7 @@ def _is_throttled(reply: Reply, codes: set[str]) -> bool:
 
 
 def _is_transient(reply: Reply, codes: set[str]) -> bool:
+    # 408 is a timeout, and 409 a conflict. Of the server's errors, only 501 (not implemented) is permanent.
     return reply.status in {408, 409, 500} or reply.status > 501 or bool(codes & _TRANSIENT_CODES)
 
 

@@ -63,6 +63,7 @@ def source_path_of(ctx: RequestContext) -> str:
     """Return the path that a request reads in its snapshot, from the root namespace."""
     access = ctx.request.snapshot
     assert access is not None, "only such requests are planned for this package"
+    # Both parts are empty unless a recovery names its source. By default, the source is the request's own path.
     named_source = access.source_namespace + access.source_path
     return named_source or ctx.view.namespace.path + ctx.request.path
 
@@ -88,10 +89,11 @@ async def find_source(ctx: RequestContext, past: StateView) -> Source:
     at_home = RequestContext(ctx.plan, plain, home, ctx.token_record, ctx.runtime)
     if not whole.startswith(home.namespace.path):
         raise permission_denied()
+    # The pipeline has authorized the request's own path, so only the source of a copy needs a further check.
     if is_copy(ctx) and not permits(at_home, path, Operation.READ):
         raise permission_denied()
 
-    # Find the path's namespace in the live state, and in the snapshot.
+    # Find the path's namespace twice: `today` is its view in the live state, and `namespace` its record in the snapshot.
     today, _ = namespace_routing.descend(home, path)  # This raises if that namespace is locked or sealed.
     past_home = past.namespaces.get(home.namespace.id)
     if past_home is None or past_home.uuid != home.namespace.uuid:
@@ -99,10 +101,13 @@ async def find_source(ctx: RequestContext, past: StateView) -> Source:
     namespace, within = past.namespaces.descend(past_home, path)
     # If a namespace's own seal protects the records, their key comes from the live node.
     cipher = today.within(namespace).cipher
+    # The id of the root namespace is empty, and `past` is already its view.
     view = NamespaceView(past, namespace, cipher.require_key() if cipher else None) if namespace.id else past
     location = view.router.locate(within, namespace)
     mount = location.mount
 
+    # The rules for `sudo` are in the module's docstring. They come before the error for a missing mount, so that a client
+    # without `sudo` learns nothing about the mounts of another namespace.
     needs_sudo = namespace.uuid != today.namespace.uuid
     if mount and not needs_sudo:
         needs_sudo = has_changed(mount, today) or has_lost_approvals(view, mount, today)
@@ -122,12 +127,13 @@ def has_changed(mount: Mount, today: StateView) -> bool:
     Raises:
         RequestError: it has moved into a namespace that is not open.
     """
+    # This is the namespace that has the mount now; the root namespace if the mount is unknown.
     owner = view_of_mount(today, mount.uuid)
     namespace_routing.check_open(owner)
-    same = owner.router.by_uuid.get(mount.uuid)
-    if same is not None:
+    live_mount = owner.router.by_uuid.get(mount.uuid)
+    if live_mount is not None:
         is_in_other_namespace = owner.namespace.id != today.namespace.id
-        return is_in_other_namespace or _has_other_paths(same, mount)
+        return is_in_other_namespace or _has_other_paths(live_mount, mount)
     # The mount no longer exists. Today's policies for its path are about the mounts that have taken its place.
     successors = [each for each in today.router.mounts if each.overlaps(mount.path)]
     return any(_has_other_paths(each, mount) for each in successors)

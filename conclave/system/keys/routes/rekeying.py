@@ -1,7 +1,7 @@
 """sys/rotate/root, rotate/recovery, rekey and rekey-recovery-key: a new root key, new key shares, new recovery keys.
 
-New shares need a *ceremony* (`Rekey` in `lifecycle/unseal/ceremonies.py`), which lives in the leader's memory. That is why
-even the reads here declare `writes=True`.
+New shares need a *ceremony* (`Rekey` in `lifecycle/unseal/ceremonies.py`), which lives in the leader's memory. So even
+its reads declare `writes=True`, to run there.
 
     init     starts it, and returns its nonce
     update   takes one current share; the response to the last share of a quorum has the new shares
@@ -91,6 +91,7 @@ class RekeyOperations(QuorumOperations):
     """The changes of keys and shares in `sys/`."""
 
     namespaces: NamespaceShares
+    # The generated pages of the web interface do not offer the paths that start like these.
     unlisted = ("rekey", "rotate/recovery", "rotate/root")
 
     @operation("rotate/root", update=NewKey, sudo=True)
@@ -154,6 +155,9 @@ class RekeyOperations(QuorumOperations):
         return Response(self._verification_status(ctx))
 
     # -- Vault's paths --
+    #
+    # With `OPEN_FOR_REKEY`, a path needs no token if the configuration allows that. With `REJECTING_HEADER`, a request whose
+    # header names a namespace is rejected at once.
 
     @operation("rekey/init", read=True, writes=True, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
     @operation("rekey-recovery-key/init", read=True, writes=True, works=Works.OPEN_FOR_REKEY)
@@ -217,6 +221,7 @@ class RekeyOperations(QuorumOperations):
         backup = _backups(ctx).get() if waiting is None else Backup(rekey.nonce, waiting.encrypted)
         if backup is None:
             raise InvalidRequest("no backed-up keys found")
+        # `is_doubled` repeats each key of the data at the top level of the response.
         return Response(backup.describe(), is_doubled=True)
 
     @operation("rotate/root/backup", delete=True, works=Works.IN_NAMESPACES)
@@ -227,11 +232,15 @@ class RekeyOperations(QuorumOperations):
         """Delete the backup of the encrypted shares."""
         rekey = self._rekey_of_path(ctx)
         if rekey.unverified is not None:
+            # The shares that wait for verification must not store their backup later.
             rekey.has_backup = False
         _backups(ctx).delete()
         return Response()
 
     # -- common parts --
+    #
+    # The id of the root namespace is empty. So `if ctx.view.namespace.id` selects a namespace's own seal and ceremony, and
+    # the other branch those of the cluster.
 
     def _rekey(self, ctx: RequestContext) -> Rekey:
         """Return the ceremony that the request's path names, if the seal has it."""
@@ -257,6 +266,7 @@ class RekeyOperations(QuorumOperations):
     def _start_rekey(self, ctx: RequestContext, body: StartRekey, respond: Callable[[], Response]) -> Started:
         """Start a ceremony. With PGP keys, the new shares are created and encrypted first, and a later step starts it."""
         if not ctx.view.namespace.id:
+            # This rejects an automatic seal without recovery keys, which has no shares to form a quorum.
             self._require_shares()
         numbers = self._checked_numbers(ctx, body)
 
@@ -334,6 +344,7 @@ class RekeyOperations(QuorumOperations):
             return Response(response, is_bare=is_bare)
         if body.other_keys and self._rekey(ctx).is_started:
             raise InvalidRequest("other_keys only fetches the response of a finished rekey; enter one share at a time")
+        # The result is None until the quorum is complete. `give` then verifies the quorum's key, and creates the new shares.
         created = self._rekey(ctx).give(
             body.key,
             nonce,
@@ -371,15 +382,16 @@ class RekeyOperations(QuorumOperations):
         sender = _sender(ctx, self._rekey(ctx))
         if ctx.view.namespace.id:
             return await self.namespaces.change(ctx, created, parse_share(key), nonce, complete, sender)
-        ceremony = self._rekey(ctx).nonce  # This differs from `nonce` in a verification, which has a nonce of its own.
+        # This differs from `nonce` in a verification, which has a nonce of its own.
+        ceremony_nonce = self._rekey(ctx).nonce
         write = await self._writer(created)
 
         def step(inner: RequestContext, root_key: bytes) -> Response:
-            if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
+            if self._rekey(ctx).nonce != ceremony_nonce:  # cancelled in the meantime
                 raise InvalidRequest(NOT_STARTED)
             write(inner.view, root_key)
             if self._rekey(ctx).has_backup:
-                _backups(inner).put(Backup(ceremony, created.encrypted))
+                _backups(inner).put(Backup(ceremony_nonce, created.encrypted))
             if _is_recovery(ctx):
                 # The old recovery keys may have been entered in a running ceremony for the root key, so that one ends.
                 self.lifecycle.ceremonies.rekey.cancel()
@@ -391,13 +403,16 @@ class RekeyOperations(QuorumOperations):
                 store_result(inner.view, keys, nonce, parse_share(key), {**complete.data, **sender})
             return complete
 
+        # `change` creates a new root key, also for new recovery keys. It runs `step` in the same entry, and waits for the
+        # commit.
         response = await self.lifecycle.root_key_rotation.change(ctx, step)
-        self._rekey(ctx).finish(ceremony)
+        self._rekey(ctx).finish(ceremony_nonce)
         return response
 
     async def _writer(self, created: NewShares) -> RootKeyWriter:
         """Return the function that stores a new root key under the new seal. An automatic seal calls its service first."""
         if self._seal_config.is_automatic:
+            # New shares are new recovery keys. The ceremony for the root key has none, and None keeps the current ones.
             return await self.lifecycle.seal_manager.prepare(
                 Recovery.of(created.key, created.config) if created.shares else None
             )

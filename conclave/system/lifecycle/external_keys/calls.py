@@ -75,9 +75,10 @@ class Call(Struct, frozen=True):
     key: KeySettings = KeySettings()
     data: bytes = b""
     associated_data: bytes = b""
+    # The remaining fields are for "sign".
     hash_name: str = ""  # as in `cryptography`: "sha256", "sha3-256"
-    is_prehashed: bool = False
-    pss_salt_bytes: int | None = None
+    is_prehashed: bool = False  # The holder must not hash `data`.
+    pss_salt_bytes: int | None = None  # With a number, an RSA key signs with PSS; with None, with PKCS #1 v1.5.
 
 
 class Holder(Protocol):
@@ -94,21 +95,26 @@ class Holder(Protocol):
 
 
 class Login(Struct, frozen=True):
-    """The first two messages to a library's process: one finds the token, and one logs in."""
+    """Sent twice to a library's new process: first to find the token, and then to log in."""
 
-    path: str
-    pin: str
+    path: str  # of the library
+    pin: str  # If it is empty, the session has no login.
+    # The next three select the token. None or an empty string fits any token.
     slot: int | None
     label: str
     serial: str
     encrypts_in_token: bool  # If not, the process encrypts for an RSA key itself, with the public key.
-    is_pin_suspect: bool = False  # Some token has rejected this PIN, perhaps the same token under another name.
+    # Some token has rejected this PIN, perhaps the same token under another name. The process then does not try the PIN if
+    # its token has already counted a wrong attempt.
+    is_pin_suspect: bool = False
 
 
 class Result(Struct, frozen=True):
     """A response of the library's process. The fault "session" needs a new process, and the fault "unclear" may need one."""
 
-    data: bytes = b""  # after a failed login: the library's message, which is only for the log
+    # The output of a `Call`. After the first `Login`, it identifies the token. After a failed login, it can have the
+    # library's message, which is only for the log.
+    data: bytes = b""
     fault: Fault = ""
     reason: str = ""
 

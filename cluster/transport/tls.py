@@ -12,7 +12,7 @@ The life of a connection, with the dialing side (`_Outbound`) above and the acce
 
 A connection can close in any phase, and drains only if an authority is dropped. The *authority* is the cluster's own
 certificate authority (`certificates.py`). An *incarnation* is the random id of a node's data directory, so a node that has
-lost its directory is not taken for the member that it was. A *greeting* is an accepted connection during its TLS handshake.
+lost its directory is not taken for the member that it was.
 
 Rules enforced here:
 
@@ -194,6 +194,7 @@ class _Connection(asyncio.Protocol):
         self.connections = connections  # the live ones of this node
         self.closed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()  # whether it was ever open
         self.transport: asyncio.Transport | None = None
+        # Only small frames are accepted until `open` raises the limit.
         self.decoder = Decoder(GREETING_BYTES_MAX)
         self.peer = 0  # the Raft id in the peer's certificate; 0 until the TLS handshake has ended
         self.channel = Channel.CONTROL
@@ -466,7 +467,8 @@ class TlsTransport(Transport):
         self._random = random
         self._receiver: Receiver | None = None
         self._accepting: asyncio.Task[None] | None = None
-        self._greeting: dict[asyncio.Task[None], socket.socket] = {}  # connections during their TLS handshake
+        # A *greeting* is an accepted connection during its TLS handshake, so before `greeted` and HELLO. The oldest is first.
+        self._greeting: dict[asyncio.Task[None], socket.socket] = {}
         self._peers: dict[int, PeerAddress] = {}
         self._dialers: dict[tuple[int, Channel], asyncio.Task[None]] = {}
         self._awake: dict[tuple[int, Channel], asyncio.Event] = {}  # each ends the pause of a dialer; see `_dial`
@@ -656,6 +658,7 @@ class TlsTransport(Transport):
                 connection = await self._connect(peer, channel, address, may_shorten=may_shorten)
                 while successor := await self._successor_of(connection, address):
                     connection = self._open[peer, channel] = successor
+                # `closed` is shielded, because `_close_connections` still waits for it after this task is cancelled.
                 was_open = await asyncio.shield(connection.closed)
                 if self._is_left_behind(connection):
                     self.receiver.left_behind(peer)
@@ -667,13 +670,18 @@ class TlsTransport(Transport):
             failures = 1 if was_open else failures + 1
             if connection is not None:
                 awake.clear()  # signs of life from before the end of the connection no longer count
-            # If `awake` is still set, the peer has connected during a dial that then failed, perhaps by the shortened limit.
-            # The next dial gets the full time, because the network may just be slow.
+            # the dial              | the peer has connected meanwhile | pause        | time limit of the next dial
+            # connected, then ended | yes or no                        | with backoff | may be shortened
+            # failed                | no                               | with backoff | may be shortened
+            # failed                | yes, so `awake` is still set     | the shortest | full
+            #
+            # In the last case, the shortened limit may have caused the failure, on a network that is just slow.
             may_shorten = not awake.is_set()
             await self._pause_before_dial(failures, awake)
 
     def _report_failed_dial(self, peer: int, channel: Channel, error: Exception) -> None:
         log.debug("cannot connect", extra={"peer": peer, "reason": str(error)})
+        # A refusal suggests that the peer's process has ended. So it counts as a lost connection, although none was open.
         if isinstance(error, ConnectionRefusedError):
             self.receiver.peer_disconnected(peer, channel)
         elif isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _DATE_ERRORS:

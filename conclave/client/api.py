@@ -112,6 +112,7 @@ class Client:
 
     def unwrap(self, body: Any = None) -> Secret | None:
         """Return the wrapped response of a wrapping token; None if that response was a 404."""
+        # None stands for the 404, so a response without content becomes an empty `Secret`.
         return self._secret("PUT", "sys/wrapping/unwrap", body=body, empty=Secret())
 
     def fetch(
@@ -163,6 +164,7 @@ class Client:
         self._raise_if_only_shown(sent, path)
         with self._attempting(sent, path):
             reply = self._retried(sent, raw=raw)
+        # A held request gets a successful response with a wrapping token. `held` is None for any other response.
         held = held_request(path, reply.body, wants_wrapping=bool(self.settings.wrap_ttl))
         if held is None:
             return reply
@@ -207,10 +209,12 @@ class Client:
         """Send a GET whose response is read while it arrives."""
         sent = self._build("GET", path, params, None)
         self._raise_if_only_shown(sent, path)
+        # `NO_APPROVAL` is a header's name and value. With it, the server denies a request instead of holding it.
         sent.headers.update([NO_APPROVAL])
         with self._attempting(sent, path):
             reply = self._transport.request(sent, _REDIRECTS, may_be_stream)
-            if reply.stream is None:  # The response is an error, or it comes from a proxy.
+            if reply.stream is None:
+                # The response comes from a proxy, for which `check_origin` raises, or it is an error of the server.
                 check_origin(sent, reply)
                 raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
         return reply.stream
@@ -268,6 +272,7 @@ class Client:
             raise OutputOnly(policy_for(sent.method, path, sent.url))
 
     def _reject_dry_run(self) -> None:
+        # A *dry run* is a client with `show`. The transfer of a snapshot then fails, where other requests raise `OutputOnly`.
         if self.settings.show:
             raise ServerError("a request with a snapshot cannot be shown as a command or a policy")
 
@@ -282,7 +287,9 @@ class Client:
             raise Unreachable(
                 f"the request was not executed: the server redirects to {target}; try again, or use the active node's address"
             )
-        if reply.status < 500:  # A 5xx is an outage whoever sends it, and scripts know Vault's message for it.
+        # `check_origin` raises if a proxy has sent the response. A 5xx is not checked: it is an outage whoever sends it, and
+        # scripts know Vault's message for it.
+        if reply.status < 500:
             check_origin(sent, reply, may_be_raw=raw)
         # A response without a body, such as a 204, has its warnings in a header. Callers get them as a body.
         warnings = "" if reply.body else reply.header("x-conclave-warnings")

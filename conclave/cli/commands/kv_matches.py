@@ -34,10 +34,6 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
 
     Only an undeletion that misses all its targets fails. A deletion just warns, because it must be repeatable.
 
-    Each probe spends a use of a token with a use limit, and could leave none for the change. So the probes run before the
-    change if the token has no limit, and are left out if it has one. Vault and OpenBao do not tell whether there is a limit.
-    There, a command at a terminal probes before the change, and a script probes after it (`is_changed`).
-
     Args:
         family: "delete", "undelete", "destroy", or "metadata" for the removal of a secret.
         numbers: the versions to change; none means the newest.
@@ -46,11 +42,21 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
         UsageError: the argument can only mean a folder.
         ServerError: nothing is undeleted.
     """
-    # Without a key, the argument is a mount, which must be checked before the change in any case.
+    # Each probe spends a use of a token with a use limit, and could leave none for the change. So the limit decides:
+    #
+    #   the token's use limit           `has_unlimited_uses`   the probes run
+    #   none                            True                   before the change
+    #   set                             False                  never
+    #   unknown, at a terminal          None                   before the change
+    #   unknown, in a script            None                   after the change (`is_changed`)
+    #
+    # Vault and OpenBao do not tell whether there is a limit. Without a key, the argument is a mount, which must be checked
+    # before the change in any case.
     probes_before = may_probe(call, has_unlimited_uses=place.has_unlimited_uses) or not place.key
     probes_after = not probes_before and place.has_unlimited_uses is None
     misses = _NO_MISSES
     if probes_before:
+        # This catches a forgotten -recursive. It raises if the argument can only mean a folder, and otherwise at most warns.
         check_folder(call, place, tolerates_folder=True)
         misses = _find_misses(call, place, family, numbers, is_changed=False)
     yield
@@ -77,6 +83,8 @@ def _find_misses(call: Call, place: KvPath, family: str, numbers: Sequence[str],
 
     `is_changed` tells whether the change has already run, so that the metadata shows its effect.
     """
+    # Scripts compare the messages with Vault's. So the misses of a deletion are reported only at a terminal, or with
+    # CONCLAVE_ADVICE (`wants_advice`).
     is_reported = call.wants_advice or family in ("destroy", "undelete")
     if not (place.key and place.is_kv and is_reported):
         return _NO_MISSES
@@ -117,6 +125,7 @@ def _version_problem(
         return f"Version {number} is destroyed."
     if about is None:
         return f"{place.shown} has no version {number}; the newest is {newest}."
+    # After an undeletion, no target is deleted. So only a probe before the change can tell that it was needless.
     if family == "undelete" and not (is_changed or about.get("deletion_time")):
         call.warn(f"Warning: version {number} is not deleted.")
     return ""

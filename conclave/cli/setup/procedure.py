@@ -43,6 +43,7 @@ def run(call: Call) -> None:
         elif _has_cluster(node):
             _compare_flags(node)
             node.start()
+            # The number of key shares and their threshold come from the server, so it must be running.
             _compare_key_flags(node)
             _finish(node, call.flags.text("invitation-file"))
         elif call.flags.boolean("join"):
@@ -67,12 +68,14 @@ def _has_cluster(node: Node) -> bool:
     """Tell whether the node has data that must stay."""
     if node.progress.stage is Stage.INITIALIZING or not data.entries(node.machine):
         return False
+    # The operator may have changed the address in the configuration. Adopt it before any request goes to the server.
     node.follow_address()
     if data.has_cluster(node.machine):
         return True
     try:  # The newest data may be only in the log, so start the server, and ask it.
         node.start()
     except ServerError:
+        # After EMPTY, the node is known to have had a cluster, so its data must not be treated as unused.
         if node.progress.stage is not Stage.EMPTY:
             raise
         return False
@@ -103,6 +106,7 @@ def _compare_flags(node: Node) -> None:
         call.warn("Warning: -name has no effect now; see `conclave operator tls -h`.")
     if progress.stage is Stage.MEMBER and flags.text("admin").lower() not in ("", progress.admin):
         call.warn("Warning: -admin has no effect now; add users at auth/userpass/users/.")
+    # These flags name the files of the seal and of TLS, which setup copies into the configuration.
     for flag in filter(flags.text, answers.FILE_FLAGS):
         if not answers.is_installed(call, node.machine, flag):
             call.warn(
@@ -145,8 +149,10 @@ def _finish(node: Node, invitation_file: str = "") -> None:
     progress = node.progress
     unseal_command = node.command("operator unseal")
     is_unsealed = node.unseal()
-    is_joining = progress.admission and (progress.key_pem or node.call.flags.boolean("join"))
-    if is_unsealed and is_joining and joining.is_in_other_cluster(node, invitation_file):
+    # `admission` stays after a join. So the cluster is compared with the inviting one only while the join is incomplete, or
+    # if -join is repeated. The inviting members are those in `invitation_file`, or else those of the admission.
+    checks_cluster = progress.admission and (progress.key_pem or node.call.flags.boolean("join"))
+    if is_unsealed and checks_cluster and joining.is_in_other_cluster(node, invitation_file):
         raise CommandError(f"This node is in another cluster than the one that has invited it.\n{_how_to_empty(node)}")
     if progress.root_token:
         if not is_unsealed:
@@ -166,10 +172,12 @@ def _start_empty(node: Node) -> None:
     progress = node.progress
     answers.take_address(node.call, progress)
     given = answers.take_files(node.call, machine, progress)
+    # If an interrupted run has left a cluster whose keys nobody has, this sets its data aside.
     founding.abandon(node)
     progress.admission = None
     progress.invitation = ""
     progress.root_token = ""
+    # Unless the server already runs with these files, stop it (`clear`), and then write them and start it (`install`).
     if not node.runs_with(given):
         node.clear()
         node.install(given)
@@ -189,6 +197,7 @@ def _show_files(node: Node) -> None:
             answers.take_address(call, progress)
             Handover(node)  # only to check the flags for the key shares
         elif joining.take_invitation(node):
+            # The invitation is new: no earlier run has accepted it. Only accepting it would fetch the cluster's settings.
             call.warn("The invitation stays unused, so these files lack the cluster's addresses and seal.")
         given = answers.take_files(call, machine, progress)
         for file in files.writable([files.configuration(machine, progress), *given], progress):

@@ -42,6 +42,8 @@ _ADDRESS: Final = re.compile(r"[^\s@:/|]+@[^\s@:/|]+")
 """An e-mail address, but not an id that ends with one, such as an ARN."""
 
 
+# An auth method reports an account's names in its `Login`. `account_names` are proven to be the account's, and start with the
+# typed one. `possible_names` may be another account's, so they can restrict the login, but never give it an entity.
 def with_known_alias(view: StateView, mount_accessor: str, login: Login) -> Login:
     """Return the login under the spelling of its alias, or the first of its `account_names` that has one."""
     if not login.account_names:
@@ -59,7 +61,7 @@ def known_spelling(view: StateView, mount_accessor: str, name: str, *, is_id: bo
     e-mail address ignores case. `is_id` tells that the name is an id, which counts as no address even if it looks like one.
     """
     mount = view.router.auth_mounts.get(mount_accessor)
-    if case_choice(mount) == "true":
+    if case_choice(mount) == "true":  # The mount ignores case.
         return Identities.of(view).main_spelling(mount_accessor, name)
     if is_id or mount is None or not _ADDRESS.fullmatch(name) or not is_undecided(view, mount):
         return name
@@ -101,6 +103,7 @@ def check_kept(view: StateView, others: Collection[str], kept: Collection[str], 
         PermissionDenied: with this message.
     """
     store = PolicyStore.of(view, with_expired=True)
+    # A policy is *lost* if another name has it, and this login does not. The names can also be those of grants.
     lost_names = sorted(set(others).difference(kept))
     for name in lost_names:
         policy = load_named(view, name)
@@ -115,6 +118,8 @@ def check_kept(view: StateView, others: Collection[str], kept: Collection[str], 
     complete_acl = Acl.compile([*kept_policies, *lost_policies], fill=str)
     for lost in lost_policies:
         for rule in lost.rules:
+            # A rule is not plain if it limits parameters or wrapping, or needs an approval. A rule with an `expiration` of 0
+            # grants nothing, but keeps restricting.
             is_restriction = "deny" in rule.capabilities or not rule.is_plain or rule.has_zero_expiration
             # A rule also restricts if it overrides a wider one that allows more. With a kept `update` on `secret/*` and a
             # lost `read` on `secret/pay`, the login could update `secret/pay` only because it lacks the second rule.

@@ -104,6 +104,9 @@ _OTHERS: Final = {
 
 def service_of(kind: str) -> str:
     """Return the only service that has a type, or an empty string."""
+    # The order matters, because the patterns of "compute" also match other services' types. So `_MAIN_TYPES` is tried last,
+    # and "compute" is last in `_OTHERS`. Otherwise "compute" would get `projects/global/deployments` of "deploymentmanager",
+    # and `projects/regions/clusters` of "dataproc".
     return (
         _find(_IN_LOCATION, "projects/locations/({})(/.+)?", kind)
         or _find(_OTHERS, "({})(/.+)?", kind)

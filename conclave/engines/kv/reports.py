@@ -46,14 +46,17 @@ def _facts(record: bytes) -> Facts:
     current = secret.versions.get(secret.current_version)
     written_ns = secret.created_ns if current is None else current.created_ns
     period_ns = upkeep.rotation_period_seconds * NANOSECONDS
+    # From `deleted_ns` on, the current data is unreadable, and reports leave the secret out.
     if current is None:
         deleted_ns = 0
     elif current.is_destroyed:
         deleted_ns = 1  # Any time in the past will do.
     else:
         deleted_ns = current.deletion_ns
+    # `due_ns` is the date of the next automatic rotation. It is 0 without `generate`, which names the keys that the engine
+    # rotates itself. The period then counts from the last write.
     rotation_due_ns = upkeep.due_ns
-    if not rotation_due_ns and period_ns:  # Without `generate`, the period counts from the last write.
+    if not rotation_due_ns and period_ns:
         rotation_due_ns = written_ns + period_ns
     return Facts(
         created_ns=secret.created_ns,
@@ -93,6 +96,7 @@ def describe_upkeep(ctx: Context, secret: Secret) -> dict[str, Any]:
     """Return the fields that are set, for a response."""
     if (upkeep := secret.upkeep) is None:
         return {}
+    # `next_ns` is earlier than `due_ns` if `delete_version_after` would delete the newest version before its rotation.
     fields = {
         "expire_time": rfc3339(upkeep.expires_seconds * NANOSECONDS) if upkeep.expires_seconds else "",
         "generate": upkeep.generate,

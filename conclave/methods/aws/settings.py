@@ -72,6 +72,7 @@ class Config(Struct, frozen=True, array_like=True):
 
     def connection(self, ctx: Context, region: str = "") -> AwsSettings:
         """Return the settings of the method's own calls; `region` applies unless `sts_region` is set."""
+        # A mount in a namespace is *confined*: it must not use the node's own credentials.
         return AwsSettings(
             self.access_key,
             self.secret_key,
@@ -173,6 +174,8 @@ class SettingsOperations(Engine):
     @operation(CLIENT, update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
         """Change the credentials and addresses for AWS, and the headers that logins must or may have."""
+        # After a rotation, only this mount has the key, and a tool such as Terraform may write the outdated one again. So
+        # `write` drops an outdated secret from the fields, and tries an unknown one, before it calls `_store_config`.
         return ROOT_KEY.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -192,6 +195,7 @@ class SettingsOperations(Engine):
         if body.endpoint:
             ctx.advise("'endpoint' has no effect: it is the address of EC2, and Conclave has no auth type ec2")
         ctx.storage.put(CLIENT, config)
+        # This stores the schedule of rotations, which is a record of its own. It needs the configuration to be stored first.
         ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
         health_of(ctx, self.type).forget("sts", "iam")  # Their failures were those of the former settings.
         return Response()

@@ -123,6 +123,7 @@ def _check_claims(claims: Claims, config: Config, role: Role, now_seconds: float
     if role.bound_audiences:
         check_audience(claims, role.bound_audiences)
     check_times(claims, role.leeways, now_seconds)
+    # This is no `BadToken`, so its message does not get the prefix of `_rejected`.
     if not role.bound_audiences and audiences(claims):
         raise InvalidRequest("audience claim found in JWT but no audiences bound to the role")
 
@@ -146,11 +147,13 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
         Unavailable: the provider cannot be reached.
     """
     ctx, config, name, role = attempt
+    # A login through a browser needs a client id, and so a discovery URL. Such a mount has exactly one provider.
     (provider,) = providers_of(ctx, config)
     id_token = returned.id_token
     access_token = returned.access_token
     began_at = clock.get().now()
     if not id_token:  # The browser has brought a code, which the provider exchanges for the tokens.
+        # `watching` records the result of the call in the mount's health.
         with provider.watching(LOGIN_ENDPOINTS):
             id_token, access_token = await browser.exchanged(provider, config, begun, returned.code)
     else:
@@ -186,6 +189,7 @@ async def proven_id_token(ctx: MountContext, config: Config, text: str) -> tuple
     """
     token = read_token(text)
     providers = providers_of(ctx, config)
+    # As `jwt_supported_algs` documents, the default is narrower here than in `token_login`.
     algorithms = config.algorithms or ["RS256"]
     try:
         return token.header.alg, proven_by_known_key(config, providers, token, algorithms)
@@ -226,6 +230,8 @@ def _login(attempt: Attempt, claims: Claims) -> Login:
     """
     ctx, config, name, role = attempt
     user = user_name(claims, role.user_claim, is_pointer=role.is_user_claim_pointer)
+    # The first check rejects a login that relies on an unverified email address. The second rejects a role that would admit
+    # everybody at a public issuer, such as GitHub Actions. A role can be exempt from either.
     check_verified(role, claims, user)
     public_issuers.check_login(config, role, claims.get("iss"))
     metadata = mapped(claims, role.claim_mappings)

@@ -51,11 +51,13 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
         {"lease_id": each.id, "expire_time": _time(reader, each.end_ns(reader.view))}
         async for each in leases_held(reader, records)
     ]
-    any_holder = holders[0]  # If the person has an entity, all holders have that entity and its groups.
+    # There is always a holder. If the person has an entity, all holders have that entity and its groups.
+    any_holder = holders[0]
     groups = _groups(reader, person, any_holder)
     grants = list(_grants(reader, sources))
     policies = sorted(name for name in sources if not _is_of_grant(reader, name))
     return {
+        # These are the fields `incomplete` and `caveats`, with the notes that the reader has collected up to here.
         **reader.remarks,
         "name": person.name,
         "entity_id": entity.id if entity else "",
@@ -97,6 +99,7 @@ def _grants(reader: Reader, sources: Mapping[str, list[str]]) -> Iterator[dict[s
         policy = reader.policy(name)
         if policy is None or policy.grant is None:
             continue
+        # `words` is the level and the path, such as "read secret/shop/". `way` adds "may", and the groups among the sources.
         sentence = way(name, sources[name], policy.grant.words)["grant"]
         if not policy.grant.adding.rules:  # The grant permits nothing, and only demands an approval.
             sentence = f"needs an approval to {sentence.removeprefix('may ')}"
@@ -127,6 +130,8 @@ def _is_of_grant(reader: Reader, name: str) -> bool:
     """Tell whether a name is, or was, that of a grant without any written rules."""
     if not GRANT_POLICY.fullmatch(name):
         return False
+    # A grant is a record of its own, so `stored` is None for it, also after its deletion. Release 0.6.0 has stored grants as
+    # policies. If such a policy has written rules, the response lists it among the policies.
     stored = PolicyStore.of(reader.view, with_expired=True).load(name)
     return stored is None or (stored.grant is not None and not stored.rules)
 
@@ -172,6 +177,8 @@ def _token(reader: Reader, person: Person, token: TokenRecord) -> dict[str, Any]
         relation = "child"  # Another token has created it, and it has the person's entity.
     else:
         relation = "created"  # The person has created it, but it does not have their entity.
+    # The wall clock may have jumped since the token's times were set. The copy corrects them for that, so that `_time` can
+    # convert them with the present difference between the cluster's time and the wall clock.
     timed = token.by_wall_clock(reader.view)
     return {
         "accessor": token.accessor,

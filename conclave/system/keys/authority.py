@@ -135,6 +135,14 @@ class _Steps:
         vault = self._vault
         replacement = read_replacement(vault.reading())
         authority = _authority(vault, vault.reading())
+        # The stored state decides what comes next. All but the first row wait until the members are ready:
+        #
+        #   a replacement is due                    the first step
+        #   old authorities are still trusted       the second step
+        #   otherwise                               `_finish` records the end
+        #
+        # A replacement can begin during another one. `is_replaceable` is false if too many old authorities are still trusted.
+        # The second step then comes first.
         if _is_due(vault, replacement) and authority.is_replaceable:
             # The first step: a new authority signs, and the old one is still trusted.
             new = vault.membership.next_authority(authority.encode())
@@ -145,7 +153,8 @@ class _Steps:
         self._note_key(authority, now)
         if not self._are_ready(authority, now):
             return
-        if authority.replaced:  # These are the old authorities that are still trusted. The second step drops them.
+        # `replaced` has the old authorities that are still trusted. The second step drops them.
+        if authority.replaced:
             await self._commit(authority, authority.without_replaced().encode(), is_running=True)
         else:
             await self._finish(authority)
@@ -165,9 +174,11 @@ class _Steps:
             return False
         if behind and now - self._seen_at < PATIENCE_SECONDS:
             return False
+        # On an external store, a sealed member gets the new key from the store, so its own index does not matter.
         needed_index = self._seen_index if self._has_votes else 0
         if not all(may_be_left(peer, needed_index) for peer in behind):
             return False
+        # Only the second step locks members out, so `_finish` needs no check of the quorum.
         drops_old_authority = bool(authority.replaced)
         if self._has_votes and drops_old_authority:
             return keeps_quorum(peers, authority.serial)

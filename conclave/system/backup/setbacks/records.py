@@ -39,6 +39,7 @@ from conclave.system.backup.setbacks.differences import Differences
 from conclave.system.backup.setbacks.report import Kind, Setbacks
 from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating
 
+# The API path under which the records of each area are counted. Every namespace has these areas; the root has further ones.
 _NAMESPACE_PATHS: Final = {
     areas.AREA_MOUNTS: "sys/mounts/",
     areas.AREA_POLICIES: "sys/policies/",
@@ -106,6 +107,7 @@ class RecordSurvey:
                 yield None, self._restored_view(namespace)
 
     def _restored_view(self, namespace: Namespace) -> StateView | None:
+        # `with_key` opens the snapshot's namespace with the key that this node holds today, even if it was sealed then.
         found = self._restored.of(namespace.id) if self._restored else None
         return with_key(found.root, found.namespace) if found and found.namespace.uuid == namespace.uuid else None
 
@@ -218,10 +220,13 @@ class _Namer:
         """Judge two different records of a secret; None if that state lacks it."""
         if now is None:
             return Kind.RETURNING_SECRETS
+        # The secret is only in the live state, so the restore removes it. Or one record is empty, and cannot be compared.
         if not now or not then:
             return Kind.SECRETS
         is_snapshot_newer = searchable.succeeds(directory, then, now)
-        if is_snapshot_newer is None:  # The records have no dates.
+        # With None, the records have no dates. The live one then counts as lost, unless the snapshot may have writes that the
+        # live state lacks (`may_be_newer`).
+        if is_snapshot_newer is None:
             return Kind.UNDATED_SECRETS if self._setbacks.may_be_newer else Kind.SECRETS
         return Kind.RETURNING_SECRETS if is_snapshot_newer else Kind.SECRETS
 
@@ -243,11 +248,14 @@ class _Namer:
         id, is only in the snapshot.
         """
         for compared in declared:
-            # The snapshot may bring back a rotated credential, such as a static role's, whose record was deleted since.
+            # `rotated` is set for a credential that the mount rotates, such as a static role's. The snapshot may bring back
+            # such a credential whose record was deleted since.
             if compared.rotated and self._then and not (self._now and self._now.exists(path)):
                 deleted = self._then.get(path, compared.record_type)
                 if compared.values_of(deleted, self._now_ns):
                     self._setbacks.add(Kind.DELETED_CREDENTIALS, self._prefix + compared.name_of(path, deleted))
+            # The kind of loss decides which state must have the additional value. `values_of` returns the set of a record's
+            # values that matter, which is empty for a missing or expired record.
             if compared.loss.works_again:
                 having, lacking = self._then, self._now
             else:

@@ -431,6 +431,9 @@ class Membership(Protocol):
     def set_autopilot_rules(self, rules: AutopilotRules) -> None:
         """Set the rules for judging, promoting and cleaning up members, whenever this node leads."""
 
+    # `key_pem` below, like `authority_key_pem` in `admit`, stands for an *encoded* `Authority` (`membership/authority.py`).
+    # That is the CA's private key in PEM. Once the authority has been replaced, its history follows the key.
+
     def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
         """Set the function that returns the cluster CA's private key, as an encoded `Authority`; None while sealed."""
 

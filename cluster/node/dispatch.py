@@ -153,6 +153,7 @@ class Links(Receiver):
         back = self._back.get(peer) if channel is Channel.CONTROL else None
         if back is not None and back(frame):
             return True
+        # A dropped bulk frame also gets here. The peer's next Raft message sets `_back` again (`frame_received`).
         self._back.pop(peer, None)
         return False
 
@@ -182,6 +183,7 @@ class Links(Receiver):
 
     def lacks_voters(self) -> bool:
         """Tell whether there is a voter that this node cannot dial, or has dialed without success."""
+        # A *lost* state is empty, because its file was unusable. It has no list of voters until a snapshot replaces it.
         if self._driver.applied.has_lost_state:
             return True
         record = self._roster.record
@@ -375,6 +377,7 @@ class Links(Receiver):
         if (
             peer is None
             or peer.raft_id == self._raft_id
+            # A peer has no protocol until it has reported one.
             or peer.protocol is None
             or self._roster.is_outdated(peer.raft_id)
         ):
@@ -391,6 +394,7 @@ class Links(Receiver):
         if handler is None or member is None:
             return None
         leads = driver.node_state is NodeState.LEADER and frame.term == driver.term
+        # Every member serves these two: `MEMBER` is for `call_member`, and `STATE` offers a snapshot for a repair.
         needs_leader = frame.service not in (Service.MEMBER, Service.STATE)
         if needs_leader and not leads:
             return None

@@ -58,6 +58,7 @@ def serve(options: Options, signals: Signals) -> int:
             plugins.add(plugins.find(loaded.config.plugins))
             if loaded.config.traces is not None:
                 traces.load()  # The libraries are imported before the fork, so that workers share them.
+            # Let waiting threads get the GIL sooner.
             share_interpreter()
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
             # The fork server is the process from which workers are forked. It must start while this one has a single thread.
@@ -115,6 +116,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
         )
     except OSError as error:
         raise StartFailed(f"the log file cannot be opened: {error}") from error
+    # Unlike `handle`, `interrupt` also works while the event loop hangs.
     signals.interrupt(signal.SIGUSR2, log_stacks)
     workers = 1 if fork_server is None else worker_count(config)
     show(banner(config, addresses, _about_process(workers)))
@@ -128,15 +130,16 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     loop.set_task_factory(server.vault.slow_log.new_task)
     manager = Notifier(os.environ, lambda: server.lifecycle.status.condition)  # tells systemd of the node's state
     with _pid_file(config.pid_file):
-        prepared = await server.start(
+        dev_node = await server.start(
             is_invited=is_invited(options.config_paths), dev_options=options.dev, stopped=stopped
         )
         following = loop.create_task(manager.follow(), name="service manager")
         releasing = loop.create_task(release_memory(server.vault.pipeline.caches.forget_unused), name="memory")
         try:
-            if prepared is not None and options.dev is not None:
-                show(dev.notice(prepared, options.dev, addresses.api) + dev.store(prepared, options.dev, addresses.api))
+            if dev_node is not None and options.dev is not None:
+                show(dev.notice(dev_node, options.dev, addresses.api) + dev.store(dev_node, options.dev, addresses.api))
             show("==> Conclave server started! Log data will stream in below:\n")
+            # From now on, the garbage collector runs rarely, and skips the objects that exist already.
             settle_memory()
             reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())
             server.node.provided.reload_configuration = reloader.reload

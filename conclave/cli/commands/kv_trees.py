@@ -206,6 +206,7 @@ def undelete_tree(call: Call) -> int:
             call.confirm(_effect("undeletes the newest version of", folder, [each.path for each in found]))
         outcomes = undelete(remote, folder, found, is_dry_run=is_dry_run)
         done = list(with_progress(call, "Undeleting", outcomes, len(found)))
+    # `find_deleted` notes in `changed` each secret whose newest version was deleted earlier, or is destroyed.
     if report.changed:
         report.notices.append(_EARLIER)
     return _show(call, "undeleted", done, report)
@@ -273,6 +274,10 @@ def _is_folder_meant(folder: _Found, namesake: _Found, *, has_slash: bool, toler
 
     The caller has ruled out the other cases: either the folder exists, or that is unknown and the argument has a slash.
     """
+    #     the namesake   the folder is meant                     with `tolerates_folder`
+    #     is missing     always                                  with a slash
+    #     is unknown     with a slash                            never
+    #     exists         with a slash, if the folder is found    never
     if tolerates_folder:
         return has_slash and namesake == "no"
     if namesake == "no":
@@ -331,9 +336,9 @@ def _paths(call: Call, remote: Remote, folder: Folder, report: Report, *, is_del
 
 def _report_new(call: Call, remote: Remote, source: Folder, done: list[Outcome], report: Report) -> None:
     """Report the secrets that have appeared in the source during a move. Skipped secrets are already in the report."""
-    kept = {each.path for each in done if not each.result}
+    left_out = {each.path for each in done if not each.result}
     for path in map(source.shown, _paths(call, remote, source, Report())):
-        if path not in kept:
+        if path not in left_out:
             report.skip(path, "It was written during the move.", "Run the command again.")
 
 
@@ -391,4 +396,6 @@ def _exact_folder(call: Call, position: int, *, is_change: bool = True) -> Folde
         raise UsageError(
             f"The path {typed!r} starts or ends with white space. Remove that, or write ./NAME/. if the name has it."
         )
+    # A path may be spelt as in a policy, with `data/`. If only the path without that part exists, a read uses it and warns.
+    # With `is_change`, that is an error, and so is any "..", which could widen the change.
     return kv_folder(call, position, is_change=is_change)

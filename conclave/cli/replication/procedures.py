@@ -196,6 +196,7 @@ def _demote_and_promote(run: Run, old: Cluster, new: Cluster) -> None:
     last_segment = old.write("primary/demote")["last_dr_wal"]
     run.say(f"Demoted {old.address}; its last segment is {last_segment}.")
     run.catch_up(new, last_segment)
+    # The report is empty if an earlier attempt has already promoted the cluster.
     if new.promote():
         run.say(f"Promoted {new.address}; no write was lost.")
 
@@ -203,6 +204,8 @@ def _demote_and_promote(run: Run, old: Cluster, new: Cluster) -> None:
 def _check_interrupted_switchover(run: Run, old: Cluster, new: Cluster, source: Status, target: Status) -> None:
     """Check a switchover whose old primary is demoted already. One that is complete does not begin again."""
     is_promoted = target.mode == "primary"
+    # Until `new` is promoted, the switchover can continue only if `old` has no pairing as a secondary, no other cluster has
+    # claimed the archive (`superseded`), and `new` still follows a primary (it is not "idle").
     has_other_primary = bool(source.secondary_id) or source.superseded
     if not is_promoted and (has_other_primary or target.state == "idle"):
         raise ServerError(f"{old.address} is not the primary of {new.address}")

@@ -58,6 +58,7 @@ class Runner:
         began = self.slow_log.now()
         try:
             # A large request is hashed first, unless it is from a *stranger*: a client without a valid token.
+            # This method then runs again. The broker has the hashes by then, so `has_to_hash` is false, and the step runs.
             if request.body and self.broker.has_to_hash(request) and not is_stranger(request, self._node.reading()):
                 self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
             else:

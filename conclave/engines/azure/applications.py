@@ -135,6 +135,7 @@ class Work:
         async with _lock(self._ctx, self.application):
             reply = await self.create(role, passwordCredentials=[password])
             secret = reply.read(_WithPassword).password_credentials[0].secret_text
+            # `patiently` repeats the call while it raises `NotReplicated`, until the request's deadline.
             await self._azure.patiently(self.complete)
         return self.application.client_id, secret
 
@@ -154,6 +155,7 @@ class Work:
 
     async def plan(self, role: Role) -> None:
         """Store the grants of a role as the wanted ones. If the request then fails, its lease or the task undoes that."""
+        # Only the application of a role needs the task for that.
         await self._want(role, is_scheduled=bool(self.application.role))
 
     async def follow(self, role: Role) -> None:
@@ -166,8 +168,10 @@ class Work:
     async def complete(self) -> None:
         """Create the service principal and the wanted grants, and remove the others."""
         application = self.application
+        # A grant is *confirmed* once Azure has reported that it exists.
         missing = [each for each in application.grants if each.is_wanted and not each.is_confirmed]
         await self._withdraw([each for each in application.grants if not each.is_wanted])
+        # Store the time before anything is created. A later removal then knows for how long "not found" proves nothing.
         if missing or not application.principal_id:
             await self._save(changed_ns=await latest_time_ns(self._ctx))
         if not application.principal_id:
@@ -269,6 +273,8 @@ class Work:
         # Memberships only matter if somebody restores the application.
         with suppress(RequestError), within(LEFTOVER_SECONDS_MAX):
             await self._withdraw([each for each in application.grants if not each.is_assignment])
+        # With `permanently_delete`, note the ids to purge from "deleted items". The principal's id is looked up first,
+        # because deleting the application also deletes the principal.
         recycled = []
         if application.object_id and application.permanently_delete:
             recycled = [application.principal_id or await self._find_principal(), application.object_id]

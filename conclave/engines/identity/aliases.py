@@ -46,6 +46,7 @@ class WriteAlias(TrimmedIds):
     name: Annotated[
         str,
         Meta(description="Required without an id. The user's name at the auth mount."),
+        # Only some mounts ignore case. So a policy that denies "ada" also denies "Ada", but must allow each by itself.
         normalized(str.lower, only_denies=True),
     ] = ""
     mount_accessor: Annotated[

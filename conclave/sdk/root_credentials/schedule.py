@@ -51,6 +51,8 @@ class RootSchedule(Struct, frozen=True, array_like=True):
     is_generated: bool = False
     outgoing: str = ""
     replaced: tuple[str, ...] = ()
+    # This is not the opposite of `is_generated`. Both are False for a secret from an upgrade or an import, which is then
+    # treated as the only copy.
     is_written: bool = False
     moved_ns: int = 0
     rotated_ns: int = 0
@@ -85,9 +87,9 @@ class RootSchedule(Struct, frozen=True, array_like=True):
 
     def rotated(self, now_ns: int) -> RootSchedule:
         """Return the record after a rotation."""
-        old = tuple(filter(None, (*self.replaced, self.outgoing)))
-        # Keep the first hash and the latest others, `REPLACED_MAX` in all.
-        first, others = old[:1], old[1:]
+        hashes = tuple(filter(None, (*self.replaced, self.outgoing)))
+        # Keep `REPLACED_MAX` hashes: the first, because tools write that secret again and again, and the latest others.
+        first, others = hashes[:1], hashes[1:]
         kept = first + others[-(REPLACED_MAX - 1) :]
         return RootSchedule(
             timing=self.timing,

@@ -131,6 +131,7 @@ class MonitorOperations:
     http_rules: HttpRules
     provided: Provided
     watchers: int = 0
+    # The web interface does not offer the paths that start like this (`Engine.unlisted`).
     unlisted = ("monitor",)
 
     @operation("in-flight-req", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
@@ -169,6 +170,7 @@ class MonitorOperations:
 
     def _authorize(self, plan: Plan, request: Request) -> None:
         view = self.node.reading()
+        # With `authorized=None`, the token is always looked up again. That does not count as a use of the token.
         self.node.pipeline.authorizer.reauthorize(plan, request, view, authorized=None)
 
     def _left(self) -> None:

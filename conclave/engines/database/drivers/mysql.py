@@ -76,6 +76,7 @@ _ACCOUNTS: Final = (
 A row has the host, and whether the account is *plain*: it has that name, and requires only a password.
 """
 # The server's codes for a failed statement about an account, for a right that was never granted, and for a missing account.
+# The two sets hold strings, because they are compared with `Rejected.code`.
 _CANNOT_USER: Final = 1396
 _NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
 _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
@@ -89,9 +90,11 @@ class MySql(Plugin):
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 10) (.RoleName | truncate 10) (random 20) (unix_time)'
         " | truncate 32 }}"
     )
+    # There are no default statements, so a role without `creation_statements` is rejected.
     default_creation: ClassVar[list[str]] = []
     syntax = MYSQL
     has_standard_placeholders = True
+    # 0 means that the server never cuts a name off.
     name_bytes_max = 0
     tls_fields = ("tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify")
     tls_opt_out = "tls=false in connection_url"
@@ -101,7 +104,9 @@ class MySql(Plugin):
         "creation_statements": "CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}';\n"
         "GRANT SELECT ON app.* TO '{{name}}'@'%';",
     }
+    # The driver's module, and the extra that installs it.
     library = ("aiomysql", "mysql")
+    # A connection can use this plugin without a feature that all members of the cluster must have.
     feature = None
 
     def __init__(self, settings: Settings) -> None:
@@ -259,11 +264,12 @@ class MySql(Plugin):
 
     @override
     async def changes_namesake(self, statements: Sequence[str]) -> bool:
+        # Tell whether a rotation for the engine's own user name certainly changes only *namesakes*: accounts with that name
+        # and another host.
         text = _rotation_text(statements)
         hosts = _CHANGED_HOST.findall(text)
         rows = await self._run(["SELECT CURRENT_USER()"], {})
-        # An account is a name with a host. The statements spare the engine's own account if each {{password}} goes with
-        # a recognized host, and none of those hosts is that of the engine's account.
+        # Each {{password}} must go with a recognized host, and none of those hosts may be that of the engine's account.
         is_each_named = 0 < len(hosts) == len(re.findall(r"password\s*\}\}", text))
         return is_each_named and _host_of_user(rows).lower() not in hosts
 
@@ -444,6 +450,8 @@ def _check_auth_plugin(plugin: str, address: Address, *, has_tls: bool) -> None:
 
 
 def _login_error(code: object) -> type[Exception]:
+    # The other two errors are subclasses of `NotReached`. Here, that class itself stands for a denied login, as with a wrong
+    # password. `NotReady` has the call repeated, and `NotAdmitted` is any other failure.
     if code in _NOT_READY:
         return NotReady
     if code in _DENIED:

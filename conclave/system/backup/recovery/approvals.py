@@ -73,6 +73,7 @@ def _approvals_on(old: Recovered, today: StateView) -> Iterator[tuple[StateView,
             for grants, mount_uuid in _grants_then_and_today(old, home):
                 # `near` includes the grants below a path, so for the empty path it yields all grants on the mount.
                 found = grants.at(mount_uuid, old.path) if old.path else grants.near(mount_uuid, "")
+                # `binds` is true for a grant that has an approval, and has not expired.
                 yield from ((home, each) for each in found if binds(each, today))
 
 
@@ -105,9 +106,10 @@ def _held_by_roles(old: Recovered, today: StateView, directory: str) -> Iterator
             yield from grants.of(in_snapshot.role_id(mount_uuid, old.path.removeprefix(directory)))
             continue
         for grant in grants.all():
-            # In a whole auth method, a role's id in the snapshot counts as well as its last one.
-            ids = (each.role_id(mount_uuid, grant.subject.role_name) for each in (in_snapshot, grants))
-            if grant.subject.kind is SubjectKind.ROLE and grant.subject.id in ids:
+            # `old` is a whole auth method. A grant counts if it names a role of that mount by the id that the role has in
+            # the snapshot, or by the id that it has in `grants`.
+            role_ids = (each.role_id(mount_uuid, grant.subject.role_name) for each in (in_snapshot, grants))
+            if grant.subject.kind is SubjectKind.ROLE and grant.subject.id in role_ids:
                 yield grant
 
 

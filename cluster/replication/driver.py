@@ -172,6 +172,7 @@ class Driver:
         self._stall_ticks = 0  # added to the election timeout after this node's event loop has stalled; see `tick`
         self._clock = clock
         self._random = random
+        # With `confirms_reads`, a majority confirms each read, so the read lease gets no duration.
         self._read_lease = ReadLease(0.0 if timing.confirms_reads else timing.read_lease_seconds)
         self._rounds = ReadRounds(self._request_read_index, clock, random.randrange(2**62))
         self._loop = asyncio.get_running_loop()
@@ -469,12 +470,14 @@ class Driver:
             log.warning("the event loop was busy for too long", extra={"late_seconds": round(late_seconds, 3)})
         elif raft.election_elapsed == 0:
             self._stall_ticks = 0  # there was a message of the leader, or there is a new one
+        # The core adds these ticks to its election timeout.
         raft.handicap_ticks = DEFERRAL_TICKS if self.defers_campaign else self._stall_ticks
         for _ in range(count):
             raft.tick()
         if self.is_only_voter and raft.leader == NO_NODE and raft.role is Role.FOLLOWER:
             raft.campaign()  # the only voter waits for no other node; only for its disk, to store its own vote
         self._rounds.retry(at_once=False)
+        # After a stall, finished writes may still look pending, because the event loop has not handled their results yet.
         if not is_stalled:
             self._watch_disk()
         if self.fault and self.is_leader:
@@ -501,6 +504,7 @@ class Driver:
                 continue
             is_handled = self._settle_read(message)
             if not is_handled:
+                # The ticks that the ticker has slept through must count before a message restarts a timeout.
                 self.ticker.catch_up()
                 self._inbox.append(message)
                 self.schedule()
@@ -657,6 +661,13 @@ class Driver:
 
     def _settle_node_state(self) -> None:
         """Tell the state machine if this node's state has changed."""
+        # The node state is LEADER only while proposals are accepted, so the core can lead while the state is FOLLOWER.
+        #
+        #   from       to         when
+        #   LEADER     FOLLOWER   `may_lead` is false, or the term has changed
+        #   FOLLOWER   LEADER     `may_lead` is true, the whole log is applied, and its last entry is of this term
+        #
+        # Both can happen in one call. REMOVED is final.
         raft = self._raft
         may_lead = raft.role is Role.LEADER and raft.transferee == NO_NODE and not self.fault and not self.is_halted
         if self.node_state is NodeState.REMOVED:

@@ -4,10 +4,8 @@ Each secret is first compared with the target's (`comparison.py`), and each vers
 import can be repeated at any point without duplicate versions, and does not overwrite a concurrent change of a versioned
 secret.
 
-In the methods, `secret` is the source's secret, and `found` is the target's, or None if the target has none. A history is
-*plain* if its versions can simply be written in order. Any other, such as one with a destroyed version, is written under
-temporary metadata. The server numbers versions itself, so a version without data needs a *placeholder*: an empty version that
-is destroyed afterwards. The temporary metadata has a *mark*, by which a later run recognises an interrupted import.
+In the methods, `secret` is the source's secret, and `found` is the target's, or None if the target has none. Only a secret
+with a history has `metadata`.
 
 The *upkeep* of a secret is the metadata that only Conclave has: `owner`, `expire_time`, `rotation_period` and `generate`.
 """
@@ -179,6 +177,11 @@ class Writer:
             outcome.note("The target does not support owner, expire_time, rotation_period and generate.")
             plain = replace(secret.metadata, owner=None, expire_time=None, rotation_period=None, generate=None)
             secret = replace(secret, metadata=plain)
+        # the target has                           relation    result
+        # the same versions and metadata           SAME        it stays unchanged
+        # no secret, or only the first versions    BEGINNING   the missing versions are appended
+        # anything else, and `Existing.REPLACE`    DIFFERENT   it is removed, and all versions are written
+        # anything else                            DIFFERENT   it keeps its versions; see `_write_over_other_history`
         relation = comparison.relation(secret, found, time.time(), self.is_same)
         if relation is Relation.SAME:
             outcome.result = "unchanged"
@@ -258,6 +261,9 @@ class Writer:
         """Write the versions that the target lacks; `found` has the first ones already."""
         metadata = secret.metadata or Metadata()
         first_missing = found.current_version + 1 if found else 1
+        # A history is *plain* if its versions can simply be written in order. Any other, such as one with a destroyed
+        # version, is written under temporary metadata. That has a *mark*, by which a later run recognises an interrupted
+        # import. `first_marked` is the version number in the mark; 0 if the target has no mark.
         first_marked = comparison.first_marked_version(found)
         if first_marked:  # An interrupted import is continued.
             self._append_marked(secret, first_missing, first_marked)
@@ -277,8 +283,10 @@ class Writer:
         starts_at_one = secret.current_version == len(secret.versions)
         if not starts_at_one or len(secret.versions) > self._kept_versions(metadata):
             return False
+        # A version without data must be destroyed afterwards. One with a deletion time needs its own `delete_version_after`.
         if any(not each.data or each.deletion_time for each in secret.versions):
             return False
+        # The final `delete_version_after` would give a deletion time to versions that have none on the source.
         if metadata.delete_version_after != Metadata().delete_version_after:
             return False
         # `generate` must be set last, so that no rotation comes between the versions.
@@ -288,7 +296,7 @@ class Writer:
         """Write versions under temporary settings, so that the server prunes and deletes the same ones as the source.
 
         The temporary metadata has a mark with `first_marked`: the first version that this import has written, or an
-        interrupted one before it. A number for which the source has no data gets a placeholder.
+        interrupted one before it.
         """
         path = secret.path
         by_number = {each.version: each for each in secret.versions}
@@ -308,8 +316,11 @@ class Writer:
             if wanted != stored:
                 self._set_metadata(path, wanted)
                 stored = wanted
+            # The server numbers versions itself, so a number for which the source has no data gets a *placeholder*: an empty
+            # version, which `_delete_like_source` destroys.
             self._put(path, version.data or PLACEHOLDER, current_version=number - 1)
         self._delete_like_source(secret, first_marked)
+        # The final metadata removes the mark, so it comes last.
         self._set_metadata(path, secret.metadata)
 
     def _delete_like_source(self, secret: Secret, first_marked: int) -> None:

@@ -58,12 +58,14 @@ def trim(root: StateView, limit: int) -> int:
     demand = demand_of(root)
     old_ns = root.now_ns - log_settings(root).retention_seconds * NANOSECONDS
     keys = transaction.keys(EVENT_TABLE, limit=limit + 1)  # with the successor of the last row that may be deleted
+    # Subscribers want events until `demand.until_ns`, and the recording outlasts that by the retention time.
     is_unwanted = not demand.holds and demand.until_ns < old_ns
     if is_unwanted:  # Delete all rows, and stop the recording.
         count = min(len(keys), limit)
         if count == len(keys):  # in the same step as the last rows, so that a later recording starts with an empty log
             transaction.delete(RECORDING_KEY)
     elif keys:
+        # Each hold is the time of the oldest row that it keeps. Without holds, `old_ns` adds no further limit.
         held_ns = min(demand.holds.values(), default=old_ns)
         count = max(_outdated(keys, old_ns, held_ns), _excess(root, keys))
     else:  # Events are wanted, but a restore has dropped all rows. So the log needs a new first row.
@@ -87,8 +89,9 @@ def _outdated(keys: list[bytes], old_ns: int, held_ns: int) -> int:
     """Return how many of the first rows have a successor before `old_ns`, and precede the row at `held_ns`."""
     old_count = bisect_left(keys, old_ns, key=time_of)
     unheld_count = bisect_left(keys, row_key(max(held_ns, 0)))
-    # The newest old row stays, because it has no old successor. Without old rows, this gives -1, but `trim` takes the
-    # maximum with `_excess`, which is at least 0.
+    # The newest old row stays, because it has no old successor. For rows at the times 1, 2, 3 and 9, with `old_ns` at 5, the
+    # result is 2; with a hold at 2, it is 1. Without old rows it is -1, but `trim` takes the maximum with `_excess`, which is
+    # at least 0.
     return min(old_count - 1, unheld_count)
 
 

@@ -9,8 +9,7 @@ has that key can forge one, and a replaced key must not validate tokens for long
 * A revocation ends all earlier keys at once, and also the keys that an import has taken over from Vault or OpenBao.
 
 A *clock step* is a jump forward of the wall clock that the cluster's time has not followed, as after a pause of the machines.
-It shortens the lifetimes that began before it (`core/state/clock.py`). `STEPS_PER_TTL` and `STEP_NS_MIN` have nothing to do
-with clock steps: they set the margin of a bound.
+It shortens the lifetimes that began before it (`core/state/clock.py`).
 
 Bounds belong to keys, not to terms, because two diverged histories of a cluster can use one term number for different keys.
 Older releases store no bounds, so `system/keys/batch.py` estimates them. See docs/internals/adr/0047-key-epochs.md.
@@ -34,8 +33,11 @@ BOUNDS: Final = "batch-bounds"
 BATCH_TERM_MIN: Final = "oldest-batch-term"
 """The name of the record with the lowest key term of a valid batch token (big endian), among the root namespace's tokens."""
 IMPORTED_KEYS: Final = "imported-keys"  # the name of the record with the keys of imports, in the same place
+# The storage key of the record with an `Ended`. "Key" in this name does not mean a key of the keyring.
 ENDED_KEY: Final = replication_key("ended batch keys")
+# The latest possible time, which stands for "never".
 UNBOUNDED_NS: Final = (1 << 64) - 1
+# The next two set the margin of a bound, and have nothing to do with clock steps. `STEP_NS_MIN` is the smallest margin.
 STEPS_PER_TTL: Final = 10
 """The margin of a bound is the token's lifetime divided by this. So a bound is written this often in one lifetime."""
 STEP_NS_MIN: Final = 10 * NANOSECONDS
@@ -79,6 +81,7 @@ def accepted_until_ns(view: StateView, term: int, granted_ns: int = UNBOUNDED_NS
     For example, a key is replaced at 10:00, the clock steps by an hour at 10:05, and a token claims to be from 10:10. The
     caller subtracts nothing from that token, so the bound comes an hour earlier.
     """
+    # 0 rejects all tokens of the term: its key is unknown or revoked, or is an earlier key without a bound.
     key = view.barrier.keyring.terms.get(term)
     if key is None or term < term_min(view):
         return 0
@@ -88,8 +91,10 @@ def accepted_until_ns(view: StateView, term: int, granted_ns: int = UNBOUNDED_NS
     if term >= bounds.open_term:
         return UNBOUNDED_NS
     until_ns = bounds.until_ns.get(_id_of(key), 0)
+    # `ahead_ns` is the cluster's time minus the wall clock. While it is 0, no clock step counts.
     if until_ns > view.now_ns and view.ahead_ns:
-        # The clock steps since the key's replacement, without those that the caller applies.
+        # `missed_ns` is the total length of the clock steps after a time. So this subtracts the steps since the key's
+        # replacement, without those that the caller applies.
         until_ns -= max(0, missed_ns(view, _replaced_ns(view, term)) - missed_ns(view, granted_ns))
     return max(0, until_ns)
 
@@ -103,7 +108,8 @@ def cautious_created_ns(view: StateView, term: int, created_ns: int) -> int:
     """
     if created_ns > (replaced_ns := _replaced_ns(view, term)):
         created_ns = replaced_ns - 1  # A promotion's clock step has the new key's time, and only later steps count.
-    received_ns = read_fixed(view, RECEIVED_TIME_KEY, int)  # A promotion by an older release leaves it.
+    # A promotion by an older release leaves this record behind, so the role is checked, too.
+    received_ns = read_fixed(view, RECEIVED_TIME_KEY, int)
     return min(created_ns, received_ns) if received_ns and read_role(view).is_secondary else created_ns
 
 
@@ -128,6 +134,7 @@ def note_issued(view: StateView, created_ns: int, expires_ns: int) -> None:
     keyring = view.barrier.keyring
     key_id = _id_of(keyring.terms[keyring.active])
     expires_ns = expires_ns or UNBOUNDED_NS
+    # Without the record, `open_term` is 0, and nothing is stored. `assume_issued` later gives all keys an estimate.
     if bounds.open_term and expires_ns > bounds.until_ns.get(key_id, 0):
         step_ns = max(STEP_NS_MIN, (expires_ns - created_ns) // STEPS_PER_TTL)
         _store(view, bounds.open_term, bounds.until_ns | {key_id: expires_ns + step_ns})
@@ -173,7 +180,8 @@ def keep_in_restore(live: StateView, restored: StateView) -> None:
     keyring = restored.barrier.keyring
     close_earlier_terms(restored, keyring)
     before = term_min(restored)
-    # Revocations. A full rotation is one, too. The keyring shows it, so it is kept even if the live records are damaged.
+    # Revocations. A full rotation (`operator rotate -all`) revokes the terms below `full_term`. The keyring shows that, so
+    # it comes first: it is then kept even if the live records are damaged.
     if live.barrier.keyring.full_term > before:
         revoke_batch_tokens(restored, live.barrier.keyring.full_term)
     if is_revoked := term_min(live) > before:
@@ -184,6 +192,7 @@ def keep_in_restore(live: StateView, restored: StateView) -> None:
     if bounds.open_term:
         saved = {} if is_revoked else read_bounds(restored).until_ns
         foreign = {key_id: until_ns for key_id, until_ns in saved.items() if key_id not in known}
+        # If the live state has terms whose bounds are still unknown, its `open_term` stays, so that they get an estimate.
         _store(restored, keyring.active if has_all_bounds(live) else bounds.open_term, foreign | bounds.until_ns)
     # The keys of imports. A restore must not bring back those that were deleted.
     tokens = restored.area(AREA_TOKENS)
@@ -199,6 +208,7 @@ def ended_so_far(view: StateView) -> Ended | None:
     lowest = term_min(view)
     terms = view.barrier.keyring.terms
     key_ids = {*earlier.key_ids, *(_id_of(key) for term, key in terms.items() if term < lowest)}
+    # The last revocation began the term `lowest`, and ended all keys that were imported until then.
     revoked_ns = max((key.install_time_ns for term, key in terms.items() if term <= lowest), default=0)
     return Ended(tuple(sorted(key_ids)), max(earlier.imports_ns, revoked_ns)) if key_ids else None
 

@@ -105,6 +105,7 @@ async def existing_account(google: Google, email: str | None) -> ServiceAccount:
     email = clean_value(email or "")
     if not ACCOUNT_ID.fullmatch(email):
         raise InvalidRequest("service_account_email is required, and must be the email address of a service account")
+    # With `lagging`, the call is repeated for a while after a 404 or 403, because Google may not show a new account yet.
     reply = await google.call("GET", "iam", f"v1/{account_name('', email)}", repeats=lagging())
     try:
         return result(reply, ServiceAccount)
@@ -161,6 +162,7 @@ def _schedule_removals(step: MountContext, old: Account, new: Account | None, *,
     due_ns = step.now_ns + RESUME_SECONDS * NANOSECONDS  # The leader waits, because the request runs the tasks first.
     if deletes_account:  # Its keys go with it.
         repeat_ns = step.now_ns + SETTLE_SECONDS * NANOSECONDS  # Until then, Google may still hide a recent account.
+        # A cleanup with a project removes the bindings, and deletes the account.
         cleanup = cleanups.Cleanup(old.email, old.bindings, project=old.project, due_ns=due_ns, repeat_ns=repeat_ns)
         return [_plan_cleanup(step, cleanup)]
     tasks = []
@@ -200,6 +202,7 @@ class AccountOperations(GoogleMount):
     async def rotate_key(self, ctx: MountContext, path: str) -> Response:
         """Replace the key with which a record gets its access tokens."""
         async with rotation_of(path).lock(ctx):
+            # `latest` fails if the leadership or the token was lost during the wait for the lock.
             old = await latest(ctx, path, Account)
             if old is None:
                 raise missing(path)

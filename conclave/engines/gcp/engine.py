@@ -27,7 +27,8 @@ from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.engine.risks import Reviewed, Risk
 
 # An account's `token_key` is the key with which the engine gets its access tokens. If that key was rotated after a snapshot,
-# a restore of the snapshot keeps the newer key.
+# a restore of the snapshot keeps the newer key, provided that both keys are for the same service account and endpoints
+# (`logins`). `key.task` is the name of the task that removes a key at Google.
 _ROTATED_KEY: Final = Rotated(
     logins=lambda storage, account: logins_of(
         storage.get(ACCESS, Access) or Access(), account.token_key and account.token_key.credentials
@@ -52,25 +53,30 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     """Access tokens and keys of Google Cloud's service accounts."""
 
     type = "gcp"
+    # All three kinds can be read in a loaded snapshot. Only those without an `obstacle` can be copied back from it.
     recoverable = (
         Recoverable("roleset/{name}", obstacle=OWNS_ACCOUNT),
         Recoverable("static-account/{name}", obstacle=OWNS_ACCOUNT),
         Recoverable("impersonated-account/{name}"),
     )
-    # A roleset issues each kind of credentials at two paths.
+    # A roleset issues each kind of credentials at two paths. For policies, a read and an update are one request there.
     using_routes = (("roleset/{name}/token", "token/{name}"), ("roleset/{name}/key", "key/{name}"))
+    # If a request for credentials waits for an approval, it runs only if the object at `role` + name has not changed.
     subjects = (
         *(Subject(each, role="roleset/") for pair in using_routes for each in pair),
         Subject("static-account/{name}/token", role="static-account/"),
         Subject("static-account/{name}/key", role="static-account/"),
         Subject("impersonated-account/{name}/token", role="impersonated-account/"),
     )
+    # A rule that restricts one path of a group, such as a `deny`, holds at the other path, too.
     same_routes = (
         *using_routes,
         ("roleset", "rolesets"),
         ("static-account", "static-accounts"),
         ("impersonated-account", "impersonated-accounts"),
     )
+    # A restore reports the records whose credentials it sets back: the mount's own key, and the service account or token
+    # key of a roleset or a static account. `REPORTED` has these two kinds as its keys.
     compared = (
         *ConfigOperations.compared,
         *(
@@ -84,12 +90,14 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
             for kind in REPORTED
         ),
     )
+    # Reports list all three kinds as roles, and warn of those that hand out the mount's own service account (`reviewed`).
     reported = (*REPORTED.values(), REPORTED_IMPERSONATED)
     reviewed = (
         *(Reviewed(objects, partial(_risks_of_record, kind)) for kind, objects in REPORTED.items()),
         Reviewed(REPORTED_IMPERSONATED, _risks_of_impersonated),
     )
     importer = "conclave.engines.gcp.importing:GcpImporter"
+    # The web interface does not offer these paths. Each is the second spelling of a path in `same_routes`.
     unlisted = ("token/", "key/", "rolesets", "static-accounts", "impersonated-accounts")
 
     exists = exists_in(ROLESETS, STATIC_ACCOUNTS, IMPERSONATED_ACCOUNTS)

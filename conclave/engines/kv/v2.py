@@ -156,19 +156,26 @@ class Kv(MovingStore):
     type = "kv"
     importer = "conclave.engines.kv.importing:KvImporter"
     # The attributes below are described in `sdk/engine/base.py` and `sdk/engine/recovery.py`.
+    # The web interface derives no pages from the patterns with these starts, which leaves only `config`.
     unlisted = (
         *("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "rotate/", "subkeys/", "undelete/"),
         "{path...}",
     )
-    # A *guard* of a policy, such as a `deny`, also holds at the other patterns of a path's group. A path belongs to the first
-    # group that matches it. So a guard on `metadata` holds at `detailed-metadata`, but not the other way round: a policy that
-    # denies the details still allows the names. `rotate` has a group because only such paths get their `included_write`.
+    # A request is also subject to the *guards*, such as a `deny`, at the other patterns of the first group that matches it:
+    #
+    #   request to          its group has              so
+    #   metadata            nothing else               a policy that denies the details still allows the names
+    #   detailed-metadata   metadata                   a policy that denies the names also denies the details
+    #   rotate              nothing else               `included_write` is called, which happens only for paths in a group
     same_routes = (
         *(("metadata/{path...}",), ("metadata",), ("rotate/{path...}",)),
         *(("detailed-metadata/{path...}", "metadata/{path...}"), ("detailed-metadata", "metadata")),
     )
+    # `descriptions`: a read of metadata shows no secret, so it needs no approval under a grant.
     grantable = (Grantable("{path...}", _LEVELS, has_folders=True, descriptions=("metadata/{path}",)),)
+    # A worker or a standby may run these handlers, so they must have no effect outside their transaction.
     preparable = frozenset({"write", "patch"})
+    # If the mount's deletion waits for an approval, these writes do not count as a change that stops it.
     transient_writes = ("delete/*", "destroy/*")
     secrets_area = "data/"
     searchable = search.VERSIONED
@@ -183,6 +190,7 @@ class Kv(MovingStore):
 
     @override
     def included_write(self, ctx: Context, path: str) -> IncludedWrite | None:
+        # A rotation writes to `data/`, so the guards of that path also hold for a request that causes one, now or later.
         return previews.generating_write(ctx, path)
 
     @override
@@ -241,6 +249,7 @@ class Kv(MovingStore):
 
     # data
 
+    # `is_repeatable` lets the server cache the response, unless a pending deletion makes it `depends_on_time`.
     @operation("data/{path...}", read=ReadVersion, is_repeatable=True)
     def read(self, ctx: Context, path: str, body: ReadVersion) -> Response:
         """Read a version of a secret, the newest by default."""
@@ -268,7 +277,9 @@ class Kv(MovingStore):
         before = load_to_change(ctx, path)
         secret = before or Secret(ctx.wall_ns, ctx.wall_ns)
         _check_and_set(secret, config, body.options)
+        # The last argument is the operation that the metadata shows with the version's author.
         secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
+        # Automatic rotation ends while a secret is deleted. This schedules it again.
         generating.resume(ctx, path, secret)
         emit_new_version(ctx, "kv-v2/data-write", path, secret)
         return Response(_describe_version(ctx, secret, secret.current_version))

@@ -56,6 +56,7 @@ def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics]
     start_logging(options.name, config, warnings)
     timeout_seconds = min(options.client.timeout_seconds or LOGIN_TIMEOUT_SECONDS_MAX, LOGIN_TIMEOUT_SECONDS_MAX)
     options = options._replace(client=options.client._replace(timeout_seconds=timeout_seconds))
+    # With `is_plugin`, even a single address is watched. So `proxying`, the upstream for the plugin's calls, is a `Failover`.
     upstreams = Upstreams(config, options, is_plugin=True)
     failover = upstreams.proxying
     assert isinstance(failover, Failover), "the nodes are watched"
@@ -66,6 +67,7 @@ def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics]
         "Addresses whose node is unsealed and responds.",
         lambda: sum(node.state in (State.ACTIVE, State.STANDBY) for node in failover.nodes.members),
     )
+    # With `is_urgent`, a failed login is repeated soon. The configured backoff applies only if the server has rejected it.
     auth = AutoAuth(config.auto_auth, upstreams.auth, metrics, is_urgent=True)
     vault = Vault(failover, auth)
 

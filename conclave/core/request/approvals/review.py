@@ -65,6 +65,7 @@ class Review:
         is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
         self.is_own = is_same_token or self.approvers.is_requester(self.token)
         # A token of a child namespace must not learn the people and groups of its parent.
+        # So `has` denies everything unless the request's home is at or below the namespace of the client's token.
         self._is_visible = held.home.namespace.is_within(self.token.namespace_id)
         self._entity = self.approvers.identities.resolve_entity(held.approval.requester.entity_id)
         self._acl = acl_of(ctx.view, self.token)
@@ -85,6 +86,7 @@ class Review:
     @property
     def is_involved(self) -> bool:
         """Whether the client may be the requester, under any token."""
+        # `is_excluded` also follows the creators of both tokens, so a token that the requester has created counts, too.
         return self.is_own or self.approvers.is_excluded(self.token)
 
     @property
@@ -124,6 +126,7 @@ class Review:
         approval = self.held.approval
         ending = self.held.ending
         denial = approval.denial
+        # An open request is judged by today's groups. An ended one counts as approved only if it has run.
         is_approved = self.approvers.is_approved if ending is None else ending is Ending.RAN
         if ending:
             status = ending.value
@@ -188,6 +191,8 @@ class Review:
             return True
         if not self.is_own:
             return self.is_approver
+        # The client has the requester's token or entity, but its policies may be weaker. So they must allow the operation at
+        # the request's path, and `capabilities_at` drops what a rule at another route to the same object withholds.
         acl = acl_of(self.held.view, self.token)
         path = self.held.token.path
         granted = acl.capabilities(target_at(self.held.view, path))
@@ -230,6 +235,7 @@ class Review:
         # The request changes only settings or older versions, or was stored without a revision (`changes.py`).
         if not preview.has_keys or self.held.approval.revision is None:
             return nothing
+        # Whether a value stays the same would let an approver test a guess at the secret, so that needs the right to read it.
         compares = may_read and not preview.is_patch
         changes = {**changed_keys(preview, compares_values=compares), "values_compared": compares}
         return {"changes": changes, "is_outdated": False}

@@ -181,6 +181,7 @@ class Sender:
         assert self._settings is not None, "an idle sender has read its settings"
         namespace_events = batch.events.get(self.registration.namespace_id, ())
         selects = self._settings.selects
+        # The batch does not show all events after the cursor if it omits sealed ones, or starts later than the cursor.
         may_lack_events = batch.has_sealed or batch.start > self.progress.cursor
         if may_lack_events or any(selects(event) for _, event in namespace_events):
             self.wake()
@@ -308,13 +309,17 @@ class Sender:
         if message.id == settings.webhook.skipped_id:  # An operator has skipped this notice.
             self._note_settled(gap=structs.replace(gap, is_notice_skipped=True))
             return 0
+        # `pending_ns` is the time of the oldest undelivered message, or 0. An event that was pending before the gap keeps its
+        # time there, so the lag does not start again.
         self._note(pending_ns=self.progress.pending_ns or gap.found_ns)
         if seconds := self._seconds_to_wait(view, settings):
             return seconds
         if await self._attempt(view, settings, message):
             self._note(gap=structs.replace(gap, is_delivered=True))
-            if not gap.event_id:  # The log has overtaken this sender; an event that an operator skips has an id.
+            # A gap with an `event_id` is one event that an operator has skipped. Any other counts as being overtaken.
+            if not gap.event_id:
                 self._is_behind_gap = True
+        # A failed attempt returns 0, too. It has set `retry_ns`, so the next step waits.
         return 0
 
     async def _send_event(self, view: StateView, settings: _Settings) -> float:
@@ -324,6 +329,7 @@ class Sender:
         if not self._ahead:
             return 0
         cursor, event = self._ahead[0]
+        # Each writer has an ACL, and so do the webhook's own policies, if any. Unless all permit the event, it is passed.
         acls = acls_of(settings.webhook, view)
         target = target_of(view, event)
         if not all(acl.may_subscribe(target, event.type) for acl in acls):

@@ -8,9 +8,7 @@ joins: every node with access to the store is a member while it runs.
 * The *links* are the connections to those nodes (`links.py`). This module issues and renews the certificate for them.
 
 The *head* is the record in the store that names the current term and its leader (`records.py`). A node *claims* leadership
-by replacing the head. The *authority* is the CA that signs the nodes' certificates (`membership/authority.py`). A node's
-*rank* says how fit it is to lead; a lower rank is *fitter* (`succession.py`). Where a leader is a number, that is its Raft
-id, or 0 if there is no leader.
+by replacing the head. The *authority* is the CA that signs the nodes' certificates (`membership/authority.py`).
 """
 
 import asyncio
@@ -214,6 +212,7 @@ class ExternalNode(ClusterNode):
     def _watch_link(self) -> None:
         """Notice a leader that this node can never reach, because one of the two has no cluster port."""
         now = self._runtime.clock()
+        # The replica's `leader` is a Raft id, or 0 if no leader is known.
         leader = self._replica.leader
         lacks_cluster_port = self._connect is None or leader not in self._roster.addresses()
         needs_no_link = self._replica.is_sealed or self._replica.fault or leader in (0, self._raft_id)
@@ -234,6 +233,8 @@ class ExternalNode(ClusterNode):
         self._redirects.observe(now, self.term, is_connected=is_connected)
         before = self.health.message(Check.LEADER_CONNECTION)
         address = self.redirect_address
+        # A finding is a known cause, which the check reports at once. Without one, it reports a missing connection only
+        # after `CUT_OFF_SILENCES` periods.
         finding = ""
         if address and self._redirects.has_had_time_to_connect(now):
             finding = REDIRECTS
@@ -246,14 +247,18 @@ class ExternalNode(ClusterNode):
             log.warning(message, extra={"leader_api_address": address, "leader_cluster_address": dialled})
 
     def _report_store(self) -> None:
+        # The replica also calls this between rounds of housekeeping, when `_is_cut_off` may be outdated.
         is_cut_off = self._is_cut_off and self._replica.leader not in (0, self._raft_id)
         self.health.report(Check.STORE, self._replica.fault or (NO_HA if is_cut_off else ""))
 
     def _consider_handing_over(self) -> None:
+        # A node's *rank* says how fit it is to lead; a lower rank is *fitter* (`succession.py`). A handover is due if the
+        # leader has a fault or is sealed, and has waited for the pause between attempts.
         own = rank_of(self._announcer.current)
         now = self._runtime.clock()
         is_due = self.node_state is NodeState.LEADER and self._hand_over.is_due(own, self.term, now)
-        if is_due and not self.store_fault and self._has_fitter_peer():  # A failed write ends a term by itself.
+        # A fault of the store needs no handover, because a failed write ends the term by itself.
+        if is_due and not self.store_fault and self._has_fitter_peer():
             self._hand_over.tried(own, now)
             self._replica.resign(pause_seconds=0)
 
@@ -282,8 +287,8 @@ class ExternalNode(ClusterNode):
 
     async def _keep_roster(self) -> None:
         head = self._replica.head
-        # A node that refuses to follow the store registers, too. It may be connected to a former primary of the database, and
-        # only a failed write makes the driver try another host.
+        # Without a head, a node registers only if it *objects*: it has read the store, and refuses to follow it. It may be
+        # connected to a former primary of the database, and only a failed write makes the driver try another host.
         if head is None and not self._replica.objects:
             return
         leads = self.node_state is NodeState.LEADER
@@ -305,8 +310,8 @@ class ExternalNode(ClusterNode):
         stored = self._roster.authority_key()
         head = self._replica.head
         if stored is None or head is None:
-            # A sealed node cannot read the authority's key. So if its peers have dropped the authority of its certificate,
-            # it cannot issue a new certificate.
+            # A node is *left behind* if a peer has dropped the authority of its certificate. A sealed node cannot read the
+            # authority's key, so it cannot issue a new certificate.
             if self._links.is_left_behind:
                 await self._stop_listening()
             return
@@ -558,6 +563,7 @@ class ExternalNode(ClusterNode):
     async def own_authority(self, key_pem: bytes) -> bytes:
         head = self._replica.head
         authority = Authority.decode(key_pem)
+        # After the restore of another cluster's snapshot, the key is that cluster's. Then a new authority replaces it.
         if head is None or head.authority not in (authority.fingerprint, authority.previous):
             key_pem = certificates.new_private_key()
             await self._replica.amend(authority=Authority(key_pem).fingerprint)
@@ -566,6 +572,7 @@ class ExternalNode(ClusterNode):
     @override
     async def step_down(self) -> None:
         has_successor = any(not rank.has_failed for rank in self._roster.successor_ranks(self._links.reaches))
+        # The argument is the time in which this node claims no new term, so that a successor can be first.
         await self._replica.step_down(self._timing.round_seconds if has_successor else 0.0)
 
     @override

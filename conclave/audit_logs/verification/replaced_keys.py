@@ -39,10 +39,11 @@ class ReplacedKeys:
     ) -> None:
         self._checkpoints = checkpoints
         self._ends_ns = ends_ns
-        # A run has the epoch of its checkpoint, or else that of its first segment.
+        # A run has the epoch of its checkpoint, or else that of its first segment, which `reversed` assigns last.
         self._epochs = {each.first.run: each.epoch for each in reversed(segments)}
         self._epochs |= {run: each.epoch for run, each in checkpoints.items()}
-        # Under a replaced key, a segment ends at its run's checkpoint. So a checkpoint's record must be one of these.
+        # The last record of each segment. Under a replaced key, the scan ends a segment at its run's checkpoint. So if the
+        # log has the record that a checkpoint confirms, that record is among these.
         self._tails = {(each.last.run, each.last.number, each.last.mac) for each in segments}
         # By run: its number of records according to the next run, and the segment that starts that next run.
         self._next_runs: dict[str, tuple[int, Segment]] = {}
@@ -53,7 +54,7 @@ class ReplacedKeys:
 
     def is_proven(self, segment: Segment) -> bool:
         """Tell whether no replaced key could have made these records, provided that their run has no gap."""
-        if segment.epoch not in self._ends_ns:
+        if segment.epoch not in self._ends_ns:  # Its key is the current one.
             return True
         checkpoint = self._checkpoints.get(segment.first.run)
         if checkpoint is None or segment.last.number > checkpoint.records:
@@ -87,12 +88,16 @@ class ReplacedKeys:
         dates_ns = [self._ends_ns[segment.epoch]]
         if checkpoint is not None:
             dates_ns.append(checkpoint.time_ns + LAG_NS_MAX)
-        # Without a next run, no record is counted, so `following` is not used.
+        # The first record of a run states how many records the previous run had. That count extends the deadline only if
+        # it includes this whole segment, and exceeds the checkpoint's. Without a next run, the count is 0, and the default
+        # for `following` is not used.
         counted_records, following = self._next_runs.get(segment.first.run, (0, segment))
         confirmed_records = checkpoint.records if checkpoint else 0
         is_counted = counted_records >= segment.last.number and counted_records > confirmed_records
         if is_counted and following.first.run > segment.first.run:  # The ids of a node's runs ascend.
-            # Workers write in batches, so the times of two runs overlap. The next run is judged, too.
+            # Workers write in batches, so the times of two runs overlap. The deadline is therefore `LAG_NS_MAX` after the
+            # start of `following`, but no later than its end. A forger cannot choose these times freely, because
+            # `problem` judges `following`, too.
             dates_ns.append(min(_ns_of(following.start.time) + LAG_NS_MAX, _ns_of(following.end.time)))
         return max(dates_ns)
 

@@ -9,11 +9,6 @@ expired leases; `core/leases/secret_leases.py` creates and revokes the leases of
 Each namespace has its own records, but all share the table. Below the root namespace, a row has the lease's role after its
 id, so that it can be counted and removed while the namespace is sealed.
 
-The *clock's steps* are jumps forward of the wall clock that the cluster's time has not followed, as after a pause of all
-machines. A lease that began before a step ends that much before its stored expiry (`cluster/clock_steps.py`).
-A *bucketed* token is one whose records are stored beside those of the other tokens created in the same second
-(`core/state/token_buckets.py`).
-
 The records are in the area `leases`, one of the core's directories, at the path `<lease id>`.
 Source: Vault's page "Lease, renew, and revoke".
 """
@@ -53,10 +48,13 @@ class LeaseKind(StrEnum):
     SECRET = "secret"  # noqa: S105
 
 
+# The *clock's steps* are jumps forward of the wall clock that the cluster's time has not followed, as after a pause of all
+# machines. A lease that began before a step ends that much before its stored expiry (`cluster/clock_steps.py`). Its row
+# does not move, so it is still revoked at `expires_ns`.
 class LeaseRecord(Struct, array_like=True, frozen=True):
     """A stored lease. New fields go last, with defaults."""
 
-    id: str  # not stored for a bucketed token, because the path of the record says the same
+    id: str  # `Leases.keep` may store it as "", and `Leases.lookup` fills it in
     kind: LeaseKind
     issued_ns: int
     expires_ns: int
@@ -90,7 +88,7 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
         return self.id.rpartition("/")[0]
 
     def end_ns(self, view: StateView) -> int:
-        """Return when it stops being valid; 0 means never. The clock's steps make that earlier than its revocation."""
+        """Return when it stops being valid; 0 means never. After the clock's steps, that is before `expires_ns`."""
         return after_steps(view, self.expires_ns, self.granted_ns)
 
     def is_secret(self, until_ns: int) -> bool:
@@ -121,6 +119,8 @@ class Leases:
 
     def keep(self, lease: LeaseRecord) -> None:
         """Store only the record of a lease, without a row. That suffices if it never expires, or is being revoked."""
+        # A *bucketed* token has its records beside those of the other tokens created in the same second
+        # (`core/state/token_buckets.py`). Its lease is stored without the id, because the record's path says the same.
         is_bucketed = BUCKETED_LEASE.match(lease.id, lease.id.rfind("/") + 1)
         self._storage.put(lease.id, msgspec.structs.replace(lease, id="") if is_bucketed else lease)
 
@@ -211,6 +211,7 @@ class Leases:
                 from_row = LeaseRecord(lease_id, LeaseKind.SECRET, issued_ns=0, expires_ns=time_ns, role=role)
                 return from_row, leases.quotas
         lease = leases.lookup(lease_id)
+        # A row whose time is not the lease's expiry is outdated, and counts as one without a lease.
         return None if lease is None or lease.expires_ns != time_ns else (lease, leases.quotas)
 
     def lookup(self, lease_id: str) -> LeaseRecord | None:
@@ -228,7 +229,9 @@ class Leases:
         before = self._counted_by(lease) if self._delete_row(lease) else None
         after = self._counted_by(renewed)
         self._store_with_row(renewed)
-        if before != after:  # Usually the count stays, so prepared renewals do not conflict.
+        # The two differ if the lease had no row, or if its row has crossed the cursor of `count_step`. Usually they are
+        # equal. Then no count is written, so prepared renewals do not conflict.
+        if before != after:
             self._count(before, -1)
             self._count(after, 1)
         return renewed

@@ -107,8 +107,8 @@ def _state_of(ctx: Context, name: str) -> object:
     schedule = ctx.storage.get(f"{ROOT_SCHEDULES}config/{name}", RootSchedule) or RootSchedule()
     if connection is None:
         return None
-    # A scheduled rotation in the meantime is no change, unless the waiting write may replace the password. Nor is a reset,
-    # which raises `opened`.
+    # Two things may happen during the wait, so their fields are blanked. A scheduled rotation changes the passwords; they
+    # count only if the waiting write may replace them. A reset raises `opened`.
     if schedule.is_active and {"password", "connection_url"}.isdisjoint(ctx.request.parameters()):
         connection = structs.replace(connection, password="", next_password="")
     return structs.replace(connection, opened=0), schedule.timing
@@ -118,21 +118,25 @@ class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
+    # What `access grant` offers: the use of a role, which is the right to read its credentials.
     grantable = (
         usable("roles/{name}", {"creds/{name}": "read"}),
         usable("static-roles/{name}", {"static-creds/{name}": "read"}),
     )
+    # A role can be copied back from a loaded snapshot. A static role and its credentials can only be read there.
     recoverable = (
         Recoverable("roles/{name}", fields=recovered_role),
         Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT),
     )
     snapshot_reads = ("static-creds/*",)
+    # The records that reports list, and the functions that find unsafe settings in them.
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
     reviewed = (
         Reviewed(roles_in("config/"), risks_of_connection),
         Reviewed(REPORTED_ROLES, risks_of_role),
         Reviewed(REPORTED_STATIC_ROLES, risks_of_static_role),
     )
+    # What must stay unchanged while a request waits for an approval: the connection, or the role of the credentials.
     subjects = (
         Subject("config/{name}", _state_of),
         Subject("creds/{name}", role="roles/"),
@@ -140,8 +144,10 @@ class Database(Engine):
     )
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
+    # Lets a restore keep the passwords that were rotated after its snapshot.
     compared = COMPARED
-    swept = "spared/"  # the `PreexistingAccount` markers of `accounts.py`
+    # `sweep` is called for the records in this directory: the `PreexistingAccount` markers of `accounts.py`.
+    swept = "spared/"
     plugins = DATABASES
 
     @override
@@ -172,6 +178,7 @@ class Database(Engine):
         body = await root.screened(ctx, body)
         before = CONNECTIONS.get(ctx, name)  # Screening may also have dropped one of two stored passwords.
         connection = with_safe_defaults(ctx, before, changed_connection(before, body))
+        # The connection must not log in with an account whose password a static role rotates.
         await root.check_unmanaged(ctx, connection)
         await check_switch_to_scram(ctx, name, before, connection)
         if (feature := plugin_class(connection.plugin).feature) is not None:
@@ -385,7 +392,12 @@ class Database(Engine):
             if body.rotation_statements is not None:
                 await check_statements(await plugin_of(ctx, role.db_name), Purpose.ROTATION, role.rotation_statements)
             await _check_not_own_account(ctx, before, role)
-            if before is not None and before.rotated_ns:  # The role is complete, so only its settings change.
+            # stored role    first rotation    result
+            # complete       -                 only its settings change
+            # none           skipped           it is complete at once, and the account keeps its password
+            # none           not skipped       `create` stores it, and rotates the password
+            # incomplete     never skipped     the same, because the outcome of the earlier attempt is unknown
+            if before is not None and before.rotated_ns:
                 if role.db_name != before.db_name:
                     connection_of(ctx, role.db_name, name)  # It raises unless the new connection allows the role.
                 return await ctx.atomically(lambda step: save(step, role, is_new=False))
@@ -430,10 +442,12 @@ class Database(Engine):
             if role is None or not role.rotated_ns:
                 raise InvalidRequest(f"unknown role: {name}")
             ctx.note_use(REPORTED_STATIC_ROLES, name)
-            if role.doubt:
+            if role.doubt:  # The database has denied a login with the stored password.
                 ctx.warn(UNVERIFIED)
             return Response(rotation.shown_credentials(ctx, role))
 
+        # `read_unless_own` rejects a role that has the own account of a connection. `read` delays `respond` while a
+        # rotation is unfinished.
         return read_unless_own(ctx, name, lambda: StaticPassword(name).read(ctx, respond))
 
     @operation("rotate-role/{name}", update=True)
@@ -458,6 +472,7 @@ class Database(Engine):
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Change a password that is due, or finish what was interrupted."""
+        # A task is "root-schedules/config/<connection>", "root/<connection>" or "static/<role>".
         if task.startswith(ROOT_SCHEDULES):
             await RootPassword(task.removeprefix(f"{ROOT_SCHEDULES}config/")).run_schedule(ctx)
             return
@@ -486,6 +501,8 @@ async def _check_placeholders(ctx: Context, role: Role, sent: WriteRole) -> None
         await check_statements(plugin, Purpose.CREATION, role.creation_statements)
     if sent.revocation_statements is not None:
         await check_statements(plugin, Purpose.REVOCATION, role.revocation_statements)
+    # This check never rejects the role: it only advises that the default renewal will run. So it covers stored
+    # statements, too.
     await renewal_statements(ctx, plugin, role.renew_statements)
 
 

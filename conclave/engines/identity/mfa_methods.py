@@ -48,6 +48,9 @@ KEY_BYTES_MAX: Final = 128
 class WriteMethod(Struct):
     """The stored settings of a TOTP method, as fields of a request."""
 
+    # `updated` treats a field at its default here ("", 0 or None) as not sent. The defaults in the descriptions are those
+    # of `Method`. `reset_by` and `read_as` concern only forms: the value that they send for an emptied input, and the
+    # field's name in a read.
     name: Annotated[
         Name, Meta(description="A unique name, which logins may use instead of the id."), read_as("name")
     ] = field(default="", name="method_name")

@@ -42,6 +42,8 @@ class WriteUser(Struct):
     """The fields of a user. A write replaces both."""
 
     policies: Annotated[list[str], Meta(description="The user's own policies."), POLICY_NAMES] = []
+    # Forms offer the names in `groups/`, but accept others. Whether case matters depends on the mount. So a policy that
+    # denies one spelling of a group denies all, but must allow each by itself.
     groups: Annotated[
         list[str],
         Meta(description="Groups in addition to those of the directory."),
@@ -63,6 +65,7 @@ def _without_case(name: str) -> str:
 class MappingOperations(Mappings):
     """The paths below `users/` and `groups/`."""
 
+    # The name in these paths is normalised before policies see it, with the function that `_normalization` returns.
     spellings = tuple(Spelling(f"{kind}/{{name...}}", chosen_by=_normalization) for kind in ("users", "groups"))
 
     @override

@@ -247,10 +247,13 @@ COMPARED_ACCOUNT: Final = Compared(
     ACCOUNT_PATH,
     Account,
     values=lambda account: [account.client_secret],
-    name=lambda *_: "config",
+    name=lambda *_: "config",  # the record's path in the API
     rotated=Rotated(
+        # What the secret is for. It must be the same in the live record and in the snapshot's.
         logins=lambda _, it: [(it.cloud, it.tenant_id.lower(), it.client_id.lower())] if it.client_secret else [],
+        # The restored record then gets these fields from the live one.
         merge=taking("client_secret", "expires_ns"),
+        # Unfinished rotations are kept, and their tasks run after the restore.
         tasks=lambda *_: [ROTATIONS],
     ),
 )

@@ -108,25 +108,34 @@ async def _leases_and_tokens(reader: Reader, person: Person) -> AsyncIterator[Ac
     view = reader.view
     ids = person.entity_ids
     held: dict[str, TokenRecord] = {}  # the person's tokens, by name
-    tops: dict[str, TokenRecord] = {}  # the login token of each, by the same name
+    login_tokens: dict[str, TokenRecord] = {}  # the login token of each, by the same name
     async for token in tokens_of(reader, person):
-        if top := login_token(view, token, ids):
+        if its_login_token := login_token(view, token, ids):
             held[token.name] = token
-            tops[token.name] = top
+            login_tokens[token.name] = its_login_token
     tokens = list(held.values())
     leases = lease_ids_held(view, tokens)
     # A guard on one lease protects its whole login token, because revoking that would revoke the lease.
-    guarded = {tops[token.name].name async for token, lease_id in leases if _is_lease_guarded(reader.ctx, lease_id)}
+    guarded = {
+        login_tokens[token.name].name async for token, lease_id in leases if _is_lease_guarded(reader.ctx, lease_id)
+    }
     if guarded:
         reader.note("Your policies deny sys/leases/revoke for some of their leases, or demand an approval for it.")
     async for lease in leases_held(reader, tokens):
-        may_revoke = partial(_may_revoke, tops[lease.token], guarded)
+        may_revoke = partial(_may_revoke, login_tokens[lease.token], guarded)
         yield Action("lease", lease.id, "revoke", may_revoke, change=partial(_end, lease.id), lease=lease)
     async for token in cooperatively(tokens, PIECE):
-        top = tops[token.name]
+        its_login_token = login_tokens[token.name]
         detail = f"revoke: from {view.above(token.namespace_id).namespace.path}{token.path}"
-        may_revoke = partial(_may_revoke, top, guarded)
-        yield Action("token", token.accessor, detail, may_revoke, change=partial(_revoke, top), login_token=top.name)
+        may_revoke = partial(_may_revoke, its_login_token, guarded)
+        yield Action(
+            "token",
+            token.accessor,
+            detail,
+            may_revoke,
+            change=partial(_revoke, its_login_token),
+            login_token=its_login_token.name,
+        )
 
 
 def login_token(view: StateView, token: TokenRecord | None, entity_ids: set[str]) -> TokenRecord | None:
@@ -250,8 +259,10 @@ def _is_lease_guarded(ctx: RequestContext, lease_id: str) -> bool:
     revokes the lease must hold, unless the client may use one of the two routes at `sys/leases/revoke` anyway.
     """
     view = ctx.view.view_of_id(lease_id)
+    # A lease that is gone needs no protection. In a sealed namespace, it cannot be looked up, so it counts as present.
     if view is None or not (view.is_sealed or leases_of(view).lookup(lease_id)):
         return False
+    # The lease may be in a namespace below the client's. Its routes then start with this path.
     below = view.namespace.path.removeprefix(ctx.view.namespace.path)
 
     def checks_at(route: str) -> list[partial[bool]]:

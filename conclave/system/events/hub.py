@@ -174,6 +174,7 @@ class Hub(Owner):
 
     def _end(self, subscribers: Iterable[Subscriber], reason: RequestError) -> None:
         forget_frames(reason)
+        # The list is a copy, because `leave` changes the collections that callers pass.
         for subscriber in [each for each in subscribers if each in self._subscribers]:
             self._metrics.event_streams_ended.add(_REASONS.get(kind_of(reason), "denied"))
             subscriber.end(reason)
@@ -232,9 +233,14 @@ class Hub(Owner):
     def _row_changed(self, _index: int, key: bytes) -> None:
         """Queue a new row for the live reader. The state calls this for each row that is written or deleted."""
         time_ns = time_of(key)
-        if time_ns < self._newest_ns:  # An old row was trimmed from the log.
+        # The call does not say which of the two has happened. But rows are written once, in the order of their times:
+        #
+        #     before `_newest_ns`    an old row was trimmed from the log
+        #     at `_newest_ns`        the newest row was deleted; trimming does that only when the recording stops
+        #     after `_newest_ns`     the row is new
+        if time_ns < self._newest_ns:
             return
-        has_recording_stopped = time_ns == self._newest_ns  # Only then does the newest row change again.
+        has_recording_stopped = time_ns == self._newest_ns
         if has_recording_stopped or len(self._unread) >= UNREAD_ROWS_MAX:
             self._has_lost_track = True
             self._has_work.set()
@@ -297,6 +303,7 @@ class Hub(Owner):
     def _live_steps(self) -> Iterator[None]:
         while self._unread and not self._has_lost_track:
             yield from self._check_access()
+            # The row stays in `_unread` until it is delivered, so that `_row_changed` cannot move the position past it.
             yield from self._read_row(self._unread[0])
             self._unread.popleft()
             if self._beating:
@@ -324,6 +331,7 @@ class Hub(Owner):
     def _find_track(self) -> None:
         """Let all subscribers catch up from the log, which also tells whether their cursors are still valid."""
         for subscriber in self._subscribers:
+            # `_advance` comes first, because it moves only live subscribers.
             self._advance(subscriber)
             self._fall_behind(subscriber)
         self._start_at_head()
@@ -379,6 +387,7 @@ class Hub(Owner):
             if end >= self._position and not self._has_lost_track:
                 self._behind.remove(subscriber)
             else:
+                # It stays behind, and is hungry again at once if its queue is empty.
                 self._fall_behind(subscriber)
 
     def _events_after(self, cursor: Cursor, count: int) -> list[tuple[Cursor, bytes]]:

@@ -73,6 +73,7 @@ class Replayer:
         local = LocalKeys(keys.barrier)
         batches = list(_batches(entry for entry in segment.entries if entry.index > before.index))
         for batch in batches:
+            # `_store.replay` only proposes an entry. This waits for those in flight if there are too many.
             if overlay.last_proposed_index - overlay.applied_index >= IN_FLIGHT_MAX:
                 await self.commit()
             view = self.view()
@@ -84,8 +85,10 @@ class Replayer:
                 self._store.replay(write_set, lambda _: None)
             else:
                 view.transaction.adopt(write_set.puts, write_set.deletes, ())
-            # The primary's archive settings and its clock's offset are among the skipped records. They are kept separately.
+            # The primary's archive settings and its clock's offset are local records, so `write_set` lacks them.
+            # `receive_settings` and `receive_time` take them from `changes`, and keep them separately.
             receive_settings(view, view.barrier, changes)
+            # Within a segment, only the index advances. The last batch moves the progress past the whole segment.
             is_last = batch is batches[-1]
             progress = Progress.after(segment) if is_last else structs.replace(before, index=batch[-1].index)
             receive_time(view, view.barrier, changes, max(write_set.time_ns, progress.time_ns))

@@ -4,7 +4,7 @@ All but `seal` work in any state of the node, on the addressed node itself, and 
 documentation, "System backend"). `founding.py`, `unsealing.py` and `status.py` in `system/lifecycle/` have the logic.
 
 Without an *automatic seal*, operators unseal a node with their shares of the unseal key. With one, an external key service
-unseals it, and operators get *recovery keys* instead. `works=` says where a route is also served (`sdk/engine/works.py`).
+unseals it, and operators get *recovery keys* instead.
 """
 
 from dataclasses import dataclass
@@ -53,6 +53,13 @@ class SealOperations:
     lifecycle: Lifecycle
     unlisted = ("seal",)  # The generated pages of the web interface do not offer these paths.
 
+    # `works=` says where a route is also served, and how it treats a namespace header (`sdk/engine/works.py`):
+    #
+    #     ON_SECONDARY          on a DR secondary
+    #     ON_UNCHECKED_STATE    while the node's state is being checked, or is corrupt
+    #     UNDER_OVERLOAD        ahead of other requests, and never rejected for overload
+    #     IGNORING_HEADER       the header is ignored
+    #     REJECTING_HEADER      a header that names a namespace other than the root is rejected
     @operation("init", read=True, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER)
     async def read_init(self, ctx: Context) -> Response:
         """Show whether the cluster is initialized."""
@@ -136,6 +143,7 @@ class SealOperations:
         "seal",
         update=True,
         sudo=True,
+        # The addressed node seals itself, even if it is cut off. Its last known state then judges the token.
         is_local=True,
         needs_quorum=False,
         works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.UNDER_OVERLOAD | Works.REJECTING_HEADER,

@@ -50,6 +50,7 @@ def tick(raft: Raft) -> None:
         if raft.config.check_quorum:
             _check_quorum(raft)
         raft.transferee = NO_NODE  # a transfer that takes longer than this has failed
+    # The check of the quorum may have made this node a follower.
     if raft.role is Role.LEADER and raft.heartbeat_elapsed >= raft.config.heartbeat_ticks:
         raft.heartbeat_elapsed = 0
         broadcast_heartbeat(raft)
@@ -270,6 +271,7 @@ def _append_accepted(raft: Raft, message: Message, progress: Progress) -> None:
     if progress.state is ProgressState.PROBE:
         progress.become_replicate()
     elif progress.state is ProgressState.SNAPSHOT:
+        # The peer stays in this state as long as its next entry is compacted.
         if progress.match + 1 >= raft.log.first_index():
             # The log can serve the peer again, wherever it got its state from.
             progress.become_probe()
@@ -347,6 +349,7 @@ def read_index(raft: Raft, request: Message) -> None:
         raft.reads.postpone(request)
     elif raft.config.read_only is ReadOnly.LEASE:
         raft.respond_to_read(request, raft.log.committed)
+    # `add` queues the read for the next round. It returns True for that round's first read, which must start the round.
     elif raft.reads.add(request, raft.log.committed, raft.heartbeat_sequence + 1):  # pragma: no branch  (a new round)
         broadcast_heartbeat(raft)
 
@@ -382,6 +385,7 @@ def transfer(raft: Raft, message: Message) -> None:
 
 
 def _send_timeout_now(raft: Raft, target: int) -> None:
+    # This disables the read lease for the rest of the term, because the target may be elected before the lease expires.
     raft.has_sent_timeout_now = True
     raft.send(Message(MessageKind.TIMEOUT_NOW, target, raft.id))
 

@@ -58,11 +58,12 @@ def client_settings(
     name = chosen_server(flags, environment, warn, is_script=is_script)
     settings = server_settings(flags, environment, name)
     has_ca = bool(settings.ca_cert or settings.ca_cert_text or settings.ca_path)
-    # Even if the variables apply instead of a named server, they may have its address. Its CA then serves for them, too.
+    # The variables may apply instead of a named server, but have its address and no CA. That server's CA is then used.
     if not (name or flags.is_typed("address") or has_ca):
         settings = settings._replace(ca_cert=_saved_ca(environment, settings.address))
     warn_of_conflicts(flags, environment, settings, warn)
     _warn_of_ignored(flags, environment, settings, warn)
+    # The token comes from the first of these that has one: -dr-token, the environment, the stored login.
     token = clean_value(flags.text("dr-token"))
     if not token and not name:  # A named server ignores the token in the environment.
         token = setting(environment, "TOKEN")
@@ -121,22 +122,33 @@ def chosen_server(
     if not name:
         return ""
     named = server_settings(flags, environment, name)
-    others = _contradicting(flags, environment, named)
+    differing = _contradicting(flags, environment, named)
     address = clean_value(flags.text("agent-address") or flags.text("address"))
-    if address and _describes_same_server(flags, named, others):
-        return name if _uses_stored_login(environment, named, others, warn) else ""
-    if not others:
+    # For the default server "prod", which has a stored login and no namespace:
+    #
+    #   VAULT_ADDR   VAULT_TOKEN            result
+    #   unset        unset, or the login's  "prod"
+    #   unset        another token          an error
+    #   prod's       unset                  "prod"
+    #   prod's       the login's            ""
+    #   prod's       another token          "", with a warning
+    #   another      any                    an error; in a script "", with a warning
+    if address and _describes_same_server(flags, named, differing):
+        return name if _uses_stored_login(environment, named, differing, warn) else ""
+    if not differing:
         return name
     is_default = not _value(environment, SERVER_VARIABLE)
     if is_script and address and is_default:
         warn(f'Warning: using {Settings(address).shown_address} from the environment, not the default server "{name}"')
         return ""
-    raise _contradiction(named, others, has_address=bool(address))
+    raise _contradiction(named, differing, has_address=bool(address))
 
 
 def _describes_same_server(flags: Values, named: Settings, others: list[str]) -> bool:
     """Tell whether the variables have a named server's address and namespace. They may have their own token for it."""
     namespace = clean_value(flags.text("namespace")).strip("/ ")
+    # `others`, here and below, has the names of the variables that differ from the server's settings. If only tokens
+    # differ, the address is the same.
     return namespace == named.namespace.strip("/") and _are_tokens(others)
 
 
@@ -236,6 +248,7 @@ def warn_of_conflicts(
                 f'Warning: the server "{settings.server}" has its own settings and token, and ignores: {" ".join(unused)}'
             )
         return
+    # Each variable is paired with the flag that overrides it.
     for name, flag in zip(DECISIVE_VARIABLES, ("address", "agent-address", "dr-token", "namespace"), strict=True):
         values = {_comparable(_value(environment, full)) for full in set_variables(environment, [name]).split()}
         if len(values) > 1 and not flags.is_typed(flag):

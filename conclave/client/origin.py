@@ -33,6 +33,7 @@ _ENVELOPED: Final = re.compile(
 """Routes whose data comes in the API's envelope."""
 _PKI_FILE: Final = re.compile(r"/(ca|ca_chain|crl|crl/delta|cert/[^/]+/raw)(/pem|/der)?$")
 """Routes of the PKI engine that return a certificate or a CRL as a bare file."""
+# DER starts with the tag of a sequence, which is the byte "0", and then has its length: 3, or a long form.
 _FILE_START: Final = re.compile(rb"\s*-----BEGIN |0[\x03\x81-\x84]|ssh-|ecdsa-|# (HELP|TYPE) ")
 """PEM, DER, an SSH key, or metrics for Prometheus."""
 _FREE_FORM: Final = re.compile(
@@ -57,6 +58,8 @@ def check_origin(sent: HttpRequest, reply: Reply, *, may_be_raw: bool = False) -
     if may_be_raw and _may_be_from_plugin(route, sent, reply):
         return
     kind = "a web page" if _is_page(reply) else "a response that is not the API's"
+    # The error carries the JSON body if a plugin may have sent it. The caller can use that `document` once it has found
+    # that the mount is a plugin's.
     document = None
     if reply.status == 200 and _may_be_from_plugin(route, sent, reply):
         document = json_object(reply.body)
@@ -82,6 +85,8 @@ def _is_from_server(route: str, reply: Reply) -> bool:
     is_acme = reply.header("replay-nonce") or str(content.get("type")).startswith("urn:ietf:params:acme:")
     if is_acme:
         return True
+    # Nothing in the body or the headers identifies the server. So the response is accepted only on the routes where the
+    # server itself sends such a response.
     if reply.status == 404:
         return not reply.body and _media_type(reply) == "application/json" and bool(_EMPTY_404.search(route))
     if reply.status in (202, 204) and not reply.body:
@@ -93,6 +98,8 @@ def _is_from_server(route: str, reply: Reply) -> bool:
 
 
 def _may_be_from_plugin(route: str, sent: HttpRequest, reply: Reply) -> bool:
+    # A plugin may send any body, but these responses are taken for a proxy's: a 404 or a 5xx, any response on a built-in
+    # route, a web page that the request has not asked for, and an empty 200.
     if reply.status == 404 or reply.status >= 500:
         return False
     is_builtin_route = _ENVELOPED.search(route) or _PKI_FILE.search(route)

@@ -81,6 +81,7 @@ class TokenStore:
 
     def write(self, token: str) -> None:
         """Replace the token."""
+        # `kept` is the new token file or the new mark. All other token files and marks of a named server are removed.
         kept = self.file
         if kept:
             with replacing(kept) as file:
@@ -98,7 +99,8 @@ class TokenStore:
             self.file.unlink(missing_ok=True)
         elif not self._directory:
             self._ask("erase")
-        # For a named server, the helper's token is only erased if it has a mark here. It may be another server's by now.
+        # That leaves a named server with a helper. The helper's token may be another server's by now, so it is erased only
+        # if one of its marks is in this server's directory. If that directory has no mark at all, the helper is not run.
         has_mark = self._helper and any(file.suffix != _SUFFIX for file in self._files())
         if has_mark and set(self._marks_of(self._ask("get"))) & set(self._files()):
             self._ask("erase")

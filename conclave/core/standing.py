@@ -101,6 +101,7 @@ class State(Enum):
     # Only a primary has the following.
     JUST_STARTED = Waits.SCHEDULED, JUST_STARTED
     CUT_OFF = Waits.SCHEDULED, CUT_OFF
+    # The three doubts: the archive is not read yet, has lost this primary's segments, or has writes that this primary lacks.
     UNREAD = Waits.SCHEDULED | Waits.CALLS, UNREAD
     EMPTIED = Waits.SCHEDULED | Waits.CALLS, EMPTIED
     DISPUTED = Waits.SCHEDULED | Waits.CALLS, BEHIND  # also by a segment that is not authentic
@@ -130,7 +131,7 @@ class Standing:
         has_served: whether requests have ever stopped waiting for the look.
         loss: `RECOVERED`, `STOPPED` or None. The role gate sets it from the stored `Loss`.
         is_resumed: whether an operator has declared that no secondary was promoted during this outage of the archive. The
-            role gate also sets it from the stored `Loss`. A new doubt or a read of the archive ends it.
+            role gate also sets it from the stored `Loss`.
         doubt: `UNREAD`, `EMPTIED`, `DISPUTED` or None; only a primary's active node has a doubt.
         is_active: whether this node is the active one; the role gate sets it.
         has_secondaries: whether another cluster could be promoted; the archiver sets it.
@@ -143,7 +144,9 @@ class Standing:
         self.look: State | None = None
         self.loss: State | None = None
         self.doubt: State | None = None
+        # A read of the archive ends this, and so does a check that raises a doubt.
         self.is_resumed = False
+        # A node without archives has no look. For any other, `started` sets this to False.
         self.has_served = True
         self.is_primary = self.is_active = self.has_secondaries = self.is_cut_off = self.holds_jobs = False
         self.check_count = 0
@@ -192,6 +195,7 @@ class Standing:
         """Note how far the look has come. If it fails or takes too long, first requests and later all work stop waiting."""
         if look is not Look.NOT_BEGUN:
             self._look_seconds = min(self._look_seconds, now)
+        # Before the look has begun, this is minus infinity, so no time limit is reached.
         seconds = now - self._look_seconds
         seconds_max = SILENT_SECONDS_MAX if look is Look.SILENT else SLOW_SECONDS_MAX
         if look is Look.STORING:
@@ -244,6 +248,7 @@ class Standing:
         if now - self._confirmed_seconds > CONFIRMED_SECONDS_MAX:
             self._grace_until_seconds = now + GRACE_SECONDS
         self._confirmed_seconds = now - age_seconds
+        # This counts as a read of the archive, unless the leader is cut off. Then this node is cut off, too, once it leads.
         self._read_seconds = -math.inf if is_cut_off else self._confirmed_seconds
 
     def stalled(self, now: float, seconds: float) -> bool:
@@ -266,8 +271,18 @@ class Standing:
         self._reached_seconds = now
         if self.is_resumed and not self.doubt:
             # The operator's declaration may have gone to an earlier leader, and come here only through the stored `Loss`.
+            # So it is applied now, to end the cut-off and the grace, before this read uses it up.
             self.resumed(now, check_count)
         self.is_resumed = False
+        # `_end_doubt` makes this read count, which also ends a cut-off, and a grace whose time is over. The cases:
+        #
+        #   the primary                                                   this read counts
+        #   is cut off                                                    after `GRACE_SECONDS` of successful reads
+        #   has secondaries, and is still `UNREAD` after its check        likewise
+        #   has secondaries, and is in doubt otherwise                    at once, and the grace begins
+        #   is in the grace, and its reads were interrupted               after `GRACE_SECONDS` of successful reads
+        #   is in any other state                                         at once
+        #
         # If the doubt has outlasted the check, that check could not read the archive.
         is_unread_after_check = self.doubt is State.UNREAD and not self.holds_jobs
         had_outage = self.is_cut_off or (self.has_secondaries and is_unread_after_check)

@@ -368,6 +368,8 @@ def _as_flag(word: re.Match[str]) -> str:
 class _Api(NamedTuple):
     """The command's `applications.Api`."""
 
+    # `client/applications/api.py` documents the coroutines. `names` and `is_empty` return None if the token may not list.
+
     call: Call
     client: Client
 
@@ -375,6 +377,8 @@ class _Api(NamedTuple):
     def of(cls, call: Call) -> _Api:
         if call.flags.text("format").lower() in ("raw", "pretty"):  # This must fail before any change.
             raise UsageError(f"This command does not support the -format={call.format} option.")
+        # The command needs each response itself. So no response is wrapped, and a request that needs an approval is denied
+        # instead of held, unless the client waits for approvals.
         return cls(call, call.client.replaced(wrap_ttl="").needing_results())
 
     async def read(self, path: str, /, **query: str) -> dict[str, Any]:
@@ -416,7 +420,8 @@ class _Api(NamedTuple):
 
     def require_any(self, capabilities: set[str], verb: str, paths: Sequence[str]) -> None:
         """Raise a denial unless the token has, at each path, at least one of these capabilities."""
-        # The default policy lets a token ask for its capabilities only in its own namespace. Elsewhere, the check is skipped.
+        # The default policy lets a token ask for its capabilities only in its own namespace. Elsewhere, the server rejects
+        # that request, and the check is skipped. The denial below is not a `Rejected`, so it is not suppressed.
         with suppress(Rejected):
             held = (self.client.write("sys/capabilities-self", {"paths": paths}) or Secret()).data or {}
             sufficient = {"root", *capabilities}

@@ -92,8 +92,11 @@ class Node:
 
     def runs_with(self, others: Sequence[files.File]) -> bool:
         """Tell whether the server already runs with its configuration and these other files, so `install` is not needed."""
+        # `writable` skips a file that the operator has edited, if `setup` has no new content for it. It raises if such a
+        # file, or somebody else's, would have to be replaced.
         wanted = files.writable([*others, files.configuration(self.machine, self.progress)], self.progress)
         is_current = all(exists(file.path) and file.path.read_bytes() == file.content for file in wanted)
+        # `entries` returns the node's files in the data directory.
         return is_current and bool(data.entries(self.machine)) and self.machine.is_running()
 
     def clear(self) -> None:
@@ -163,6 +166,8 @@ class Node:
             if not shares:
                 return False
             self._send_shares(shares, status["t"])  # "t" is the threshold
+        # The first wait also ends if the node is still sealed, but reports a problem of its seal. A pending migration of
+        # the seal is then left to the operator. Any other problem is shown, and a second wait begins.
         warnings_deadline = time.monotonic() + SEAL_SECONDS_MAX
         self.wait("unseal", lambda: self._is_unsealed_or_stuck(warnings_deadline))
         status = self.status()
@@ -197,6 +202,7 @@ class Node:
         return time.monotonic() > warnings_deadline and bool(status.get("warnings"))
 
     def _ask_for_shares(self, threshold: int) -> list[bytes]:
+        # The shares come from -keys-file if it is readable, and otherwise from a prompt. No shares means: unseal later.
         if keys_file := self.call.flags.text("keys-file"):
             with suppress(TextError):  # it was moved away, or is encrypted
                 return read_shares(Path(keys_file).expanduser())

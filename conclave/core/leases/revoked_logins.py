@@ -1,7 +1,7 @@
 """Finds the tokens of deleted users and roles, which are already invalid, so that they and their leases can be deleted.
 
 When a user or a role is deleted, `add_name` stores its name in a `RevokedLogins`, which makes its tokens invalid at once.
-The name then *waits* there until the tokens are deleted. `core/tokens/origins.py` defines `Selector` and `Origin`.
+The name then *waits* there until the tokens are deleted.
 
 No index leads from a user or a role to its tokens. So a *walk* visits the leases of the auth method in limited steps, and
 then those below `auth/token/`, where the orphans of its users are. One walk serves all waiting names of a selector. A name
@@ -31,8 +31,11 @@ def add_name(view: StateView, selector: Selector, name: str) -> None:
         TooManyRequests: too many names wait.
     """
     revoked = revoked_in(view)
+    # A *selector* says which auth method the name belongs to, and where its tokens have that name (`core/tokens/origins.py`).
+    # `revoked.logins` is the queue of walks, with one entry for each selector.
     entry = next((each for each in revoked.logins if each.selector == selector), None)
     others = [each for each in revoked.logins if each is not entry]
+    # The time spares later tokens, such as those of a new user with the same name.
     added = {selector.normalized(name): view.now_ns}
     if entry is None:
         entry = RevokedLogins(selector, times_ns=added, walk=walk_for(view, selector.prefix))
@@ -41,6 +44,7 @@ def add_name(view: StateView, selector: Selector, name: str) -> None:
     else:
         raise TooManyRequests("the tokens of too many deleted users or roles are being revoked; try again later")
     store_revoked(view, structs.replace(revoked, logins=[entry, *others]))
+    # This lets the leader's background work examine the namespace, and so run the walk.
     view.note_cleanup()
 
 
@@ -78,6 +82,8 @@ def next_leases(view: StateView, limit: int, skip: int = 0) -> tuple[list[LeaseR
 
 
 def _is_revoked(view: StateView, lease: LeaseRecord, revoked: RevokedLogins) -> bool:
+    # An *origin* is the login or token role that a token comes from. `has_ended` tells whether one origin has a waiting
+    # name, and is not newer than its deletion. `cover` asks that for all origins of a token, also the inherited ones.
     # The lease is checked first: it has the role of a login even if the auth method leaves the role out of the metadata.
     if revoked.has_ended(Origin(lease.id, role=lease.role), lease.arrived_ns):
         return True

@@ -58,11 +58,14 @@ def with_grant(policy: Policy, text: str) -> Policy:
     """Return a parsed document; if it is a grant, with its rules in `grant`."""
     if COPY_MARK in text:
         policy = structs.replace(policy, rules=without_copies(text, policy.rules))
+    # If a grant needs an approval, its approvers have a second policy. Its name is the grant's with the suffix `APPROVERS`,
+    # and its only rule, `APPROVING`, lets them approve requests.
     if _is_right_to_approve(policy):
         return structs.replace(policy, rules=(), grant=Granted(policy.name, "approve requests", APPROVING))
     header = header_of(policy.name, text)
     if header is None or len(policy.rules) > _OWN_RULES_MAX:
         return policy
+    # The grant's `own` rules are those for its object that `access grant` could have written. The rest stay written rules.
     named = [each for each in policy.rules if _names_object(each, header)]
     own = tuple(each for each in named if _fits_grant(each, named))
     # The level "use" is for a role or a key, which has no data of secrets.
@@ -115,6 +118,7 @@ def _names_object(rule: Rule, header: Header) -> bool:
 
 
 def _restricts(rule: Rule) -> bool:
+    # A rule restricts if it has `deny`, a condition, or no capability. With an `expiration` of 0, it grants nothing either.
     return rule.has_zero_expiration or not permissions_of(rule).only_grants
 
 
@@ -122,6 +126,7 @@ def _fits_grant(rule: Rule, rules: Sequence[Rule]) -> bool:
     """Tell whether `access grant` could have written a rule: for one path or one folder, with at most an approval."""
     if rule.expires_ns or rule.is_templated or has_segment_wildcard(rule.path) or "deny" in rule.capabilities:
         return False
+    # A grant's rule has no condition on parameters or wrapping. It has capabilities, an approval, or both.
     if not structs.replace(rule, control_group=None).is_plain or not (rule.capabilities or rule.control_group):
         return False
     # A rule within the folder of another of these rules is not the grant's own.

@@ -53,15 +53,20 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
     """Login with the credentials of AWS IAM users and roles."""
 
     type = "aws"
+    # A role can be recovered from a snapshot, and keeps its id. That fails if IAM now has other unique ids for its ARNs.
     recoverable = (
         Recoverable("role/{name}", pinned=("bound_iam_principal_id",), role_id=RoleId(role_path, Role, "id")),
     )
     importer = "conclave.methods.aws.importing:AwsImporter"
     calls_outside = True
+    # Lazy imports that the main process loads together with the mount.
     libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
+    # A restore keeps the method's rotated access key if these endpoints are the same. It reports a key that it sets back.
     compared = (ROOT_KEY.compared(Config, lambda config: (config.iam_endpoint, config.sts_endpoint)),)
+    # With these two, `RoleMethod` reads and shows a role.
     role_type = Role
     role_fields = staticmethod(described)
+    # The web interface does not offer the routes that start like this.
     unlisted = ("roles", "role/{name}/tag", "config/certificate", "config/tidy", "roletag-", "tidy")
 
     # -- roles --
@@ -97,6 +102,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
 
     list_roles_in_plural = ROLES.lister("List the roles, like `role`.", at=("roles", "roles/"))
 
+    # For roles, `config/sts` and `config/client`, this tells whether a write needs the capability `create` or `update`.
     exists = exists_in(ROLES, ACCOUNT_ROLES, setting=CLIENT)
 
     # -- logins --
@@ -112,6 +118,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
         role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
         if role is None:
             raise InvalidRequest(f"entry for role {name[:200]} not found")
+        # This rejects a client outside the role's `token_bound_cidrs`.
         check_origin(ctx, role.parameters)
         if not await is_bound(ctx, role, caller):
             raise InvalidRequest(f'IAM Principal "{caller.arn}" does not belong to the role "{name}"')
@@ -136,6 +143,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:
+        # Rate limits ask for the role before STS has named the caller. So a login without the field `role` has none here.
         if path != "login":
             return ""
         body, _ = decode_fields(IamLogin, ctx.request)

@@ -57,6 +57,8 @@ _ANYBODYS_CLAIMS: Final = frozenset(
     }
 )
 """A stranger can give these any value, for example by naming a branch `main`."""
+# In the first line, the optional group takes the host, and never gives it back (`?+`). Otherwise the host would pass for
+# the customer's name in `gitlab.com/*`. The look-ahead rejects other starts that name no customer, as in `refs/heads/*`.
 _AFTER_OWNER: Final = re.compile(
     r"(?:https://[^/*]+/|gitlab\.com/)?+(?!https?:|ref:|refs/)[^*/]+/.*"
     r"|(?:organization|owner|repository_owner|repository_owner_id|repository_id|pulumi:deploy:org):[^*/:]+:.*"
@@ -98,6 +100,7 @@ def open_issuer(config: Config | None, role: Role) -> str:
     """Return the public issuer all of whose accounts a role admits; empty if there is none."""
     if binds_owner(role):
         return ""
+    # The first of these that is set names the accepted issuers: `bound_issuer`, a bound claim `iss`, the providers.
     if config and config.bound_issuer:
         return _first_public([config.bound_issuer])
     if "iss" in role.bound_claims:

@@ -65,6 +65,15 @@ class Rotated(Struct, frozen=True):
             and tells whether only rotations have replaced that secret.
     """
 
+    # A restore keeps the live secret if it is for the same `logins`, and is newer than the snapshot's:
+    #
+    #   the values   the live record's last rotation   the live secret is newer
+    #   differ       is later                          if `descends`
+    #   differ       has the same time                 if it has an `unfinished` value that the snapshot's record lacks
+    #   are equal    is not earlier                    if one of its `tasks` has a record that the snapshot does not have
+    #   any          is earlier                        never
+    #
+    # The restore then stores the result of `merge`, and plans the `tasks` (`system/backup/setbacks/kept_credentials.py`).
     logins: Callable[[Storage, Any], Iterable[Hashable]]
     merge: Callable[[Any, Any], Struct]
     tasks: Callable[[str, Any], Iterable[str]]

@@ -74,6 +74,7 @@ class Joining:
         if self._node.replica.node_state is NodeState.DETACHED:
             targets = await self._inviters_with(target.leader_api_address) if self.inviters else [target]
             await self._joiner.begin(targets, is_voter=is_voter, keep_trying=keep_trying)
+            # With an automatic seal, no key shares are needed. So the node joins within this request, or raises.
             if not keep_trying:
                 await self._unsealer.join_now()
         else:
@@ -89,6 +90,7 @@ class Joining:
         named = structs.replace(self.inviters[0], leader_api_address=address.rstrip("/"))
         if any(each.leader_api_address == named.leader_api_address for each in self.inviters):
             return self.inviters
+        # `has_cluster` connects with the TLS settings of `named`, so the handshake is that proof.
         if self._info().is_tls_managed and address.startswith("https://") and await has_cluster(named):
             return [named, *self.inviters]
         raise InvalidRequest(INVITED)
@@ -100,6 +102,7 @@ class Joining:
 
     def resume(self, scope: Scope) -> None:
         """Report a join that a restart has interrupted."""
+        # On an external store, nodes do not join.
         if self._info().takes_joins:
             scope.spawn(self._joiner.resume())
 
@@ -148,7 +151,10 @@ class Admission:
         join_keys = self._authority.join_keys()
         if not join_proofs.is_proof(join_keys, new.node_id, proof, claims, now_seconds=now_seconds):
             raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
+        # The *authority* signs the new member's certificate. After a restore, the state may have the key of another cluster's
+        # authority, so wait briefly until the leader has checked that.
         await self._authority.await_check()
+        # The membership must not change while a state with other keys is being restored.
         if self._node.store.is_changing_keys:
             raise Unavailable(RESTORING)
         self._node.admitting += 1

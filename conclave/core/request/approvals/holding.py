@@ -68,7 +68,8 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
         ttl_seconds, Settings(view.root.area(AREA_SETTINGS)).control_groups.max_ttl_seconds or ttl_seconds
     )
     # The wrapping token is a child of the requester's token, and so ends with it. A batch token cannot be a parent, so its
-    # own parent stands in. It cannot be renewed either, so the request gets at most its remaining lifetime.
+    # own parent stands in: a batch token's `name` is empty. It cannot be renewed either, so the request gets at most its
+    # remaining lifetime. That is rounded down, and 0 would mean no limit, so it counts as at least one second.
     if token.is_batch:
         ttl_seconds = min(ttl_seconds, token.by_wall_clock(view).ttl_left_seconds(view.now_ns) or 1)
     info, record = wrapping.wrap_request(view, request, _HELD, ttl_seconds, token.name or token.parent)
@@ -87,6 +88,7 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
     )
     held = HeldRequest(view, record, approval)
     counted_as = _counted_as(view, token) or requester.token_hash
+    # This raises if the requester or the namespace has too many held requests.
     add_to_index(held, counted_as)
     history.add(held, counted_as)
     held.put("approval", approval)
@@ -152,6 +154,8 @@ def release(ctx: RequestContext, held: HeldRequest, text: str) -> Response:
     assert ctx.attempt is not None, "unwrapping writes"
     opened = keyring.unwrap(_key(text or ctx.request.token), _PURPOSE, held.get("request"))
     stored = msgpack.decode(opened, type=Request)
+    # The core executes `released` after this handler. Its path is in the client's spelling, like that of a new request.
+    # Its `approval` leads `use_approval` to the held request.
     ctx.attempt.released = structs.replace(
         ctx.request,
         operation=stored.operation,

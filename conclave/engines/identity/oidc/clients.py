@@ -94,6 +94,8 @@ class ClientOperations(Engine):
     @operation("oidc/client/{name}", update=WriteClient)
     async def write_client(self, ctx: Context, name: str, body: WriteClient) -> Step:
         """Create or change a client."""
+        # If the client's signing key has no key pairs yet, this first generates and stores them. It calls `_configured` once
+        # to learn the key, and again in the step that stores the client.
         return await save_with_key(ctx, lambda step: _configured(step, name, body))
 
     @operation("oidc/client/{name}", delete=True)
@@ -125,6 +127,7 @@ class ClientOperations(Engine):
 
 
 async def _listed(ctx: Context, page: Page) -> Response:
+    # `in_pieces` lets other requests run in between, so a listed client may have been deleted when it is read.
     clients = (Client.find(ctx, name) for name in Client.names(ctx, page))
     return list_details({client.name: _described(client) async for client in in_pieces(clients) if client}, page)
 
@@ -134,7 +137,7 @@ def _described(client: Client) -> dict[str, Any]:
 
 
 def _configured(ctx: Context, name: str, body: WriteClient) -> Client:
-    """Return the client as a write would leave it, without storing it. `save_with_key` calls this twice."""
+    """Return the client as a write would leave it, without storing it."""
     before = Client.find(ctx, name)
     client = updated(before or Client(name, client_id=new_base62(ctx.random, 32)), body)
     if client.client_type not in (CONFIDENTIAL, PUBLIC):

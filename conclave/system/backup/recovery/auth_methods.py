@@ -56,12 +56,14 @@ def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Eng
     # Only `sys/auth/tune` is unambiguous: it enables a method with the name "tune".
     if route.endswith("/tune") and path != "auth/tune/":
         raise InvalidRequest(f'"{route}" is not the mount of an auth method, but the path of its settings')
+    # These raise unless the client itself could enable the method with these fields, and write anything below its path.
     check_write(ctx, route, {it: described[it] for it in _ENABLING if described[it]})
     check_all_writes(ctx, path)
     if not engine.recoverable:
         raise InvalidRequest(f"an auth method of type {mount.type} does not support recovery")
     if past.namespace.uuid != ctx.view.namespace.uuid:
         raise InvalidRequest(f"the entities of this auth method are in another namespace; {_OTHERWISE}")
+    # A method that needed MFA, when it was disabled or in the snapshot, must not return without it.
     has_needed_mfa = disabled_method(ctx.view, mount).needs_mfa or _needs_mfa(past, mount)
     if has_needed_mfa and not _needs_mfa(ctx.view, mount):
         raise InvalidRequest(
@@ -85,6 +87,8 @@ def aliases_at(past: StateView, mount: Mount) -> Iterator[PastAlias]:
     identities = Identities.of(past)
     seen = set()
     for index, is_of_group in ((identities.names, False), (identities.group_aliases.names, True)):
+        # The index yields its records in no order. So at the first alias with a name, all aliases that have this name in any
+        # case, its *spellings*, are yielded in the order in which the index looks them up. `seen` skips them later.
         for found in (each for key in index.all_keys(mount.accessor) for each in index.at(key, mount.accessor)):
             spellings = index.spellings(mount.accessor, found.name.lower())
             for alias in (*spellings, found):
@@ -107,8 +111,9 @@ def store_alias(ctx: RequestContext, past: PastAlias) -> None:
     """Give an alias back to its entity, or to its group unless that was deleted."""
     identities = Identities.of(ctx.view)
     alias = past.alias
-    given = {"name", "mount_accessor", "custom_metadata", "external_id", "issuer"}
-    fields = {name: value for name, value in structs.asdict(alias).items() if value and name in given}
+    # The client's policies judge the alias as a write with these fields.
+    judged_names = {"name", "mount_accessor", "custom_metadata", "external_id", "issuer"}
+    fields = {name: value for name, value in structs.asdict(alias).items() if value and name in judged_names}
     if past.is_of_group:
         _store_group_alias(ctx, identities, alias, fields)
     else:

@@ -45,7 +45,9 @@ class Reporting:
         node = self._node
         self._unsealed = scope
         area = area_id(node.reading().barrier, AREA_SETTINGS)
-        scope.defer(self._follow_settings)  # A sealed node has the default settings, which stop all work.
+        # `defer` runs a function when the scope ends. The node is sealed by then, so `_follow_settings` gets the default
+        # settings, which stop all work. `subscribe` returns the function that ends its subscription.
+        scope.defer(self._follow_settings)
         scope.defer(node.store.overlay.subscribe(area, lambda _index, _key: self._follow_settings()))
         node.subscribe(scope, Event.STATE_REPLACED, self._follow_settings)
         node.subscribe(scope, Event.ROLE_CHANGED, self._follow_settings)
@@ -63,6 +65,7 @@ class Reporting:
 
     async def flush(self) -> None:
         """Store the notes of this node and its workers now, if a leader takes them."""
+        # Polling brings the workers' notes to this process.
         poll_workers = self._http_rules.poll_workers
         if self._recorder is not None and poll_workers is not None:
             await poll_workers()
@@ -75,6 +78,7 @@ class Reporting:
 
     def _follow_settings(self) -> None:
         node = self._node
+        # A secondary neither records nor counts: like a sealed node, it uses the default settings.
         view = None if node.role.is_secondary else node.reading_if_unsealed()
         try:
             settings = read_settings(view) if view else ReportSettings()
@@ -90,6 +94,7 @@ class Reporting:
 
     def _adjust_recording(self) -> None:
         runtime = self._node.pipeline.runtime
+        # The time is 0 while recording is switched off.
         if not self._settings.recording_since_ns:
             self._recording.end()
             self._recorder = None

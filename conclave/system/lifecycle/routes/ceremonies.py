@@ -9,7 +9,7 @@ Where nobody can log in, as on a DR secondary, the same ceremony creates a *DR o
 
 Each ceremony has two families of paths. OpenBao's respond with the *envelope*, the usual JSON object around `data`. Vault's
 responses are *bare*, without it. Only Vault's paths can be opened to clients without a token, by the leader's configuration
-(`UnsafeOptions`). `sdk/engine/works.py` explains the flags of `works`.
+(`UnsafeOptions`).
 """
 
 from collections.abc import Callable, Coroutine
@@ -126,6 +126,9 @@ class CeremonyOperations(QuorumOperations):
         return Response(data)
 
     # -- Vault's paths --
+    #
+    # `OPEN_FOR_ROOT`: no token is needed, if the configuration allows that. `REJECTING_HEADER`: a request whose header names
+    # a namespace is rejected. `sdk/engine/works.py` has all flags.
 
     @operation("generate-root", read=True, writes=True, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
     @operation("generate-root/attempt", read=True, writes=True, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
@@ -159,6 +162,9 @@ class CeremonyOperations(QuorumOperations):
         return Response(data | {"pgp_fingerprint": fingerprint, "otp_length": 0}, is_bare=True)
 
     # -- a secondary's paths: the same ceremony, which a change of role cancels --
+    #
+    # `ON_SECONDARY`: a DR secondary serves the route. `OPEN_ON_SECONDARY`: it needs no token there, unless the listener
+    # closes it. That flag also makes the ceremony create a DR operation token (`_is_for_operation_token`).
 
     @operation(
         "replication/dr/secondary/generate-operation-token/attempt",
@@ -205,6 +211,7 @@ class CeremonyOperations(QuorumOperations):
     def revoke_operation_token(self, ctx: RequestContext) -> Response:
         """Delete the DR operation token in the field `dr_operation_token`, or else the one in `X-Vault-Token`."""
         self._require_operation_tokens(ctx)
+        # All DR operation tokens share this one record.
         if ctx.token_record is not OPERATION_TOKEN:
             raise InvalidRequest("this is not a DR operation token; revoke other tokens on the primary")
         delete_operation_token(ctx.view, ctx.request.token)

@@ -67,13 +67,13 @@ from conclave.api.protocol.translate import (
     take_body,
 )
 from conclave.api.sockets.tls_transport import TlsTransport
+from conclave.api.streaming import Streaming
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
 from conclave.sdk.engine import AuditedHeader, Request, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.registry import Registry
 lazy from conclave.api.asgi_bridge import AsgiBridge
-lazy from conclave.api.streaming import Streaming
 
 log = logging.getLogger(__name__)
 

@@ -47,15 +47,15 @@ from conclave.core.audit.options import (
     write_seconds_max,
 )
 from conclave.core.audit.records import BatchLines, Style, Subject, request_record, response_record
+from conclave.core.audit.rotation import Rotation
 from conclave.core.audit.shared_file import SharedFile, Slots
 from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
+from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.core.audit.threaded_file import ThreadedFile
 from conclave.formats.pem import memory_file
 from conclave.sdk.engine import Request, Response, Storage, Works
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable, forget_frames
 from conclave.telemetry.metrics import Counter, Metrics, Summary
-lazy from conclave.core.audit.rotation import Rotation
-lazy from conclave.core.audit.syslog_device import SyslogDevice
 
 log = logging.getLogger(__name__)
 

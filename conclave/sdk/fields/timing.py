@@ -10,8 +10,8 @@ from msgspec import Struct
 
 from conclave.sdk.engine.times import Times
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields import cron
 from conclave.sdk.formats import NANOSECONDS
-lazy from conclave.sdk.fields import cron
 
 PERIOD_SECONDS_MIN: Final = 5
 WINDOW_SECONDS_MIN: Final = 3600

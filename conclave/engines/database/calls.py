@@ -4,8 +4,8 @@ A *connection* is the stored configuration of one database, and a *plugin* is th
 of a call decides what happens next (`sdk/databases/__init__.py` defines the errors):
 
     NotReady         The call had no effect, so it is repeated. When no time or attempt is left, it becomes `NotAdmitted`.
-    ConnectionLost   The call may have had an effect, so only an idempotent one is repeated. It then becomes `Unavailable`.
-    any other        The call is not repeated.
+    ConnectionLost   The call may have had an effect, so only an idempotent one is repeated. The final error is `Unavailable`.
+    any other        The call is not repeated, except after a `NotReached` if the connection's settings have just changed.
 """
 
 import asyncio

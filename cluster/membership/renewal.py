@@ -99,12 +99,14 @@ class Renewal:
         """Adopt the state's authority. `has_news` stays set until that has succeeded and the old connections have ended."""
         authority = self._authority()
         if authority is not None:
+            # `is_adopted` tells whether this node has a certificate of that authority, and trusts no dropped one.
             if not authority.is_adopted(self._identity().authority_pem):
                 await self._renew()  # If it succeeds, `_identity()` returns the new certificate from now on.
             if not authority.is_adopted(self._identity().authority_pem) or self._is_draining():
                 return
             self.serial = authority.serial
-        # The state may have taken the next step during the renewal.
+        # The state may have taken the next step during the renewal. On a sealed node, both sides are None, so `has_news`
+        # is cleared. Unsealing sets it again.
         self.has_news = self._authority() != authority
 
     def _authority(self) -> Authority | None:
@@ -165,6 +167,8 @@ class Renewal:
         authority = self._authority()
         if member is None or authority is None:
             return b""
+        # A replacement lasts while an old authority is still trusted (`replaced`), and until this node has followed the
+        # last step.
         is_replacing_authority = authority.replaced or authority.serial != self.serial
         if is_replacing_authority:  # The caller's certificate may be the leaked one.
             return b""

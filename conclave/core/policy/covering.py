@@ -51,6 +51,7 @@ class RuleSet:
     def __init__(self, rules: Merged) -> None:
         self.by_path = rules.by_path
         self.patterns = rules.patterns
+        # The `precedence` of each pattern, the highest first. With too many patterns it is empty, and the index decides.
         self._scanned = sorted(rules.patterns.values(), reverse=True) if len(rules.patterns) <= SCANNED_MAX else ()
         self._near: tuple[tuple[str, ...], Sequence[Permissions]] = ((), ())  # the last call of `near`
 
@@ -142,6 +143,8 @@ class RuleSet:
             self._near = starts, found
         return found
 
+    # `_pattern_index` has only the patterns, because an exact rule is found in `by_path`. `index` has the exact rules, too,
+    # as a search for other spellings needs them.
     @cached_property
     def _pattern_index(self) -> RuleIndex:
         return RuleIndex(self.patterns)
@@ -176,6 +179,7 @@ def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Op
     """
     rules = {each.path: each for each in (*with_slash, *without)}.values()
     found = sorted(rules, key=lambda each: is_pattern(each.path))  # Exact rules move to the front, in their order.
+    # The rules for "a" restrict in turn, the most specific first. The first one that grants the listing is the last to do so.
     for rule in without:
         found = _restricted(found, rule)
         if listing in rule.permissions.capabilities:
@@ -203,14 +207,18 @@ def _for_optional_slash(without: list[Covering], with_slash: list[Covering], sla
         permissions = each.permissions if same is None else merged(same.permissions, each.permissions)
         rules[each.path[:-1]] = Covering(each.path[:-1], [*(same.written if same else ()), *each.written], permissions)
     found = ranked(rules.values())
-    if slash is Slash.TRIMMED and (not found or found[0].path.endswith("*")):  # `TRIMMED`: the client sent `a/`.
+    # `TRIMMED` means that the client sent `a/`. The rules for the paths below then compete with the others, unless the most
+    # specific rule for the path itself has no `*`.
+    if slash is Slash.TRIMMED and (not found or found[0].path.endswith("*")):
         return ranked([*found, *below])
+    # Otherwise they grant nothing. But the most specific of them still restricts, if it ends in `*`.
     return _restricted(found, below[0]) if found and below and below[0].path.endswith("*") else found
 
 
 def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
     """Give the first rule the denial, approvals and wrapping of `guard`, if the first is less specific."""
     first = found[0]
+    # A rule that `only_grants` has capabilities, but no `deny` and no condition. So it has no restriction to pass on.
     if guard.permissions.only_grants or precedence(guard.path) <= precedence(first.path):
         return found
     if not guard.permissions.grants:  # It denies, or has no capabilities, so it decides in place of the first rule.

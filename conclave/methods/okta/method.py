@@ -54,7 +54,9 @@ class Okta(MappingOperations):
     """Login with an account of Okta."""
 
     type = "okta"
+    # These records can be copied back from a loaded snapshot.
     recoverable = (Recoverable("groups/{name...}"), Recoverable("users/{name...}"))
+    # Policies see these names in lower case. `login` still gets the name as it was typed.
     spellings = (Spelling("login/{username...}", str.lower, keeps_typed=True), Spelling("groups/{name...}", str.lower))
     names_ignore_case = True
     importer = "conclave.methods.okta.importing:OktaImporter"
@@ -102,6 +104,7 @@ class Okta(MappingOperations):
         )
         return Response(login=login)
 
+    # This read writes nothing. `writes=True` sends it to the leader, where the login waits and has the number in memory.
     @operation("verify/{nonce...}", read=True, writes=True, authenticated=False)
     def read_challenge(self, ctx: MountContext, nonce: str) -> Response:
         """Return the number to tap in Okta Verify, while the login with this nonce waits."""
@@ -122,6 +125,7 @@ class Okta(MappingOperations):
         check_same_policies(token, parameters)
         return ParametersWithGroups(**structs.asdict(parameters), groups=groups)
 
+    # For policies, the first write of `config` is a `create`, and later ones are an `update`.
     exists = exists_in(setting="config")
 
     @operation("config", update=WriteConfig)

@@ -137,6 +137,7 @@ class RootCredential(Rotation, ABC):
             return State.DISPLACED
         if record.is_written:
             return State.WRITTEN
+        # No client has written the secret, so it comes from a rotation (`is_generated`), an upgrade or an import.
         _, secret = self.login(ctx)
         return State.ONLY_COPY if secret else State.WRITTEN
 
@@ -185,6 +186,7 @@ class RootCredential(Rotation, ABC):
         # Screening waits for hashes and logins. A write that cannot endanger a rotated secret is stored at once.
         has_history = self._load(ctx).replaced or self.may_be_rotated(ctx)
         may_undo_rotation = has_history and self._relation(ctx, sent) in {_Sent.OTHER, _Sent.RENAMED}
+        # With a second secret, even a write of the stored secret is screened. It may name a new address, or end DISPLACED.
         if may_undo_rotation or self.has_second(ctx):
             return later()
         return store(ctx, sent)
@@ -240,11 +242,13 @@ class RootCredential(Rotation, ABC):
         if record.is_active:
             self.check(step)
             has_new_schedule = record.timing.schedule not in {"", before.timing.schedule}
+            # The time to the next rotation counts from `since_ns`. A changed period alone does not restart that time.
             if not before.is_active or has_new_schedule:
                 record = replace(record, since_ns=step.now_ns, has_failed=False)
             if fault := self.fault_of(step, record):
                 raise InvalidRequest(fault)
         elif before.is_active or getattr(sent, self._secret_field, None):
+            # The write has ended the schedule, or has brought a secret. So reports no longer list an earlier failure.
             record = replace(record, has_failed=False)
         if getattr(sent, self._secret_field, None) is not None:
             record = replace(record, is_generated=False, is_written=True)
@@ -407,6 +411,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     @override
     async def screened[S: Struct](self, ctx: MountContext, sent: S) -> S:
+        # A repeat of the write that displaced a password tries both again. If that fails, the state stays DISPLACED.
         if self._state(ctx) is State.DISPLACED and self._relation(ctx, sent) is _Sent.SAME:
             with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
                 await self._keep_working(ctx)
@@ -429,6 +434,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
         is_moved = getattr(sent, self._secret_field) is not None and self.moves(step, sent)
         yield
         if is_moved:
+            # The second password is dropped, so that no login sends it to the new address.
             self.store_next(step, "")
             self._store_schedule(step, replace(self._load(step), moved_ns=step.now_ns))
         elif is_unproven:
@@ -438,6 +444,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     def _displace(self, step: MountContext, password: str) -> None:
         self.store_next(step, password)
+        # `_state` takes a second password for a displaced one only with these two values.
         self._store_schedule(step, replace(self._load(step), is_written=True, outgoing=""))
 
     @override
@@ -459,14 +466,17 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
         def keep(step: MountContext) -> None:
             if self.load(step) != stored:
+                # Another request has changed the passwords during the logins.
                 raise self._replaced()
             if keeps_written:
                 self.store_next(step, "")
             else:
+                # The displaced password becomes the current one, and the written one is dropped.
                 self.commit(step)
             if not keeps_written or self._load(step).is_generated:  # The state becomes ONLY_COPY.
                 step.storage.put(self.schedule_task, replace(self._load(step), is_written=False))
 
+        # `_change` runs `keep` in an atomic step, and updates the task that resumes rotations.
         await self._change(ctx, stored.next, keep)
 
 

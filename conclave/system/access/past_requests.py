@@ -95,10 +95,14 @@ def _as_logged(fields: Mapping[str, str], forms: Callable[[str], set[str]]) -> t
 
 def _note_doubts(reader: Reader, asked: Object, query: Query, found: Found) -> None:
     """Note why the result may be about something else than the client meant."""
+    # There are two sources of doubt. `asked.doubt` comes from the present state, as when no mount has the path. It is left
+    # out if the log shows that the object once existed: `is_known` says that a request with this path was served.
     has_existed = found.is_known and bool(found.rows or asked.routes)
     if asked.doubt and not has_existed:
         reader.note(asked.doubt)
     elif found.is_folder or not asked.exists:
+        # `doubt` judges by the log, which has requests below the path (`is_folder`), or may have none for the path. It is
+        # also asked if `exists` is None, for unknown.
         sentence = doubt(query, found)
         if sentence:
             reader.note(sentence)
@@ -152,9 +156,11 @@ async def _of_logged_name(node: LocalNode, here: str, query: Query, name: str, p
         who = name
     else:
         try:
+            # This returns the entity id, or else the login's name. It raises if nobody had the name, or several people did.
             who = person_in(people, name)
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
+    # The rows of child tokens have no name, so `max` picks one that is not empty.
     logged_name = max((each.name for each in people.rows), default="")
     # A failed login has no entity, so only the spelling of the login finds it.
     spellings = [logged_name or name]
@@ -162,6 +168,7 @@ async def _of_logged_name(node: LocalNode, here: str, query: Query, name: str, p
         spellings = [each.spelling for each in person.logins]
     found = await search_members(node, replace(query, who=(who, *spellings)), SECONDS_MAX / 2)
     rows = [replace(row, name=row.name or logged_name) for row in found.rows if _may_be_from(here, row)]
+    # `unchecked` returns a sentence for each namesake, which says that its requests are left out.
     return replace(found, rows=rows, incomplete=found.incomplete + unchecked(people.namesakes))
 
 
@@ -181,6 +188,7 @@ async def _of_entity(node: LocalNode, reader: Reader, query: Query, person: Pers
     person_ids = person.entity_ids
     similar = await _similar_entities(reader, person)
     spellings = [each.spelling for each in person.logins if each.name]
+    # The search includes the namesakes only to learn which of them have requests. Their rows are dropped below.
     found = await search_members(node, replace(query, who=(*sorted(person_ids), *similar, *spellings)), SECONDS_MAX)
     names_by_id = {}
     for row in found.rows:

@@ -97,8 +97,10 @@ class LeaseOperations:
     """The leases' part of `sys/`."""
 
     jobs: JobRunner
+    # The generated pages of the web interface do not offer the paths that start like these.
     unlisted = ("leases", "renew", "revoke")
 
+    # With `writes=False`, this update need not run on the leader.
     @operation("leases/lookup", update=WhichLease, writes=False, works=_WORKS)
     def lookup_lease(self, ctx: RequestContext, body: WhichLease) -> Response:
         """Describe a lease."""
@@ -136,6 +138,7 @@ class LeaseOperations:
             raise Unavailable(str(error) or NO_RESPONSE) from None
 
         def keep(step: RequestContext) -> Response:
+            # The lease is checked again, because it may have ended while the engine renewed it.
             secret_leases.renew(step.view, _renewable(step, lease_id), renewed, context.now_ns)
             return Response(lease=renewed, warnings=context.warnings)
 
@@ -169,8 +172,10 @@ class LeaseOperations:
             revoke_lease(step.view, lookup_lease(step.view, lease.id) or lease)
             return Response()
 
-        await ctx.atomically(revoke)  # type: ignore[arg-type]  # as above
+        await ctx.atomically(revoke)  # type: ignore[arg-type]  # built-in engines get a larger context
+        # That step has stored the job. `finish` runs it now, and returns the reason of a failure, or "".
         error = await self.jobs.finish(secret_leases.job_of(lease))
+        # `NOT_WRITTEN` is no failure of the external system: the job could not write to the log, and is retried.
         if error == NOT_WRITTEN:
             raise Unavailable(error)
         if error:
@@ -224,6 +229,7 @@ class LeaseOperations:
         jobs = self.jobs
         namespace_id = ctx.view.namespace.id
         seconds = _prefix_seconds(ctx)
+        # If no revocation of a batch ends for this long, the unfinished ones count as failed, and so are forgotten.
         patience = Patience(min(FORCE_SECONDS_MAX, seconds / 3))
         forgotten: list[str] = []
 
@@ -237,7 +243,7 @@ class LeaseOperations:
         def forget(failed: list[tuple[str, str]], step: RequestContext) -> None:
             require_no_doubt()
             for lease_id, error in failed:
-                # `NOT_WRITTEN` is no failure of the external system: the job could not write to the log, and is retried.
+                # After `NOT_WRITTEN`, the external system has not failed, so the lease stays, and its job is retried.
                 if error != NOT_WRITTEN and (lease := leases_of(step.view).lookup(lease_id)):
                     secret_leases.forget(step.view, lease)
                     forgotten.append(lease_id)

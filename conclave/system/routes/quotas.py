@@ -40,10 +40,12 @@ _PATH: Final = Meta(
     description="A namespace, a mount, a path in one, or a prefix that ends in `*`; empty: all requests. A write without "
     "this field keeps the stored values of all omitted fields."
 )
+# This mark is for the policies that restrict the field `path`; the handler gets the value as it was sent. A rule that denies
+# `secret` also denies `secret/`. But each must be allowed by itself, because they are the same quota only for a mount or a
+# namespace.
 _SCOPE: Final = normalized(
     lambda path: path.lstrip("/") if path.endswith("*") else f"{path.strip('/')}/", only_denies=True
 )
-"""For a `deny`, `secret` and `secret/` are the same path. For the quota, that is true only of a mount or a namespace."""
 _INHERITABLE: Final = Meta(
     description="Whether a namespace's quota also applies in the namespaces below it; by default only if "
     "`path` is empty."
@@ -121,6 +123,7 @@ class QuotaOperations:
             }
         )
 
+    # With `applies_locally`, a standby applies a write before it responds. So it uses the new settings for the next request.
     @operation("quotas/config", update=QuotaConfig, applies_locally=True)
     def write_quota_config(self, ctx: RequestContext, body: QuotaConfig) -> Response:
         """Replace the configuration of all rate limits."""
@@ -312,6 +315,7 @@ def _locate(ctx: RequestContext, path: str) -> Location:
 def _checked_path(ctx: RequestContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
     """Return the path of a quota as it is stored. That of a whole namespace or mount gets a slash at its end."""
     path = body.path.lstrip("/")
+    # `descend` splits off the namespace: "team/secret/" gives the namespace "team/", and "secret/" within it.
     namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, path.removesuffix("/") + "/")
     if not path or not within:  # The quota is for all requests, or for a whole namespace.
         return namespace.path

@@ -136,11 +136,15 @@ class System(Topics):
     """The system backend, which configures and operates the server itself. It cannot be moved or disabled."""
 
     topics = TOPICS
-    # `Engine` in `sdk/engine/base.py` explains the following declarations.
+    # `Engine` in `sdk/engine/base.py` has the details of the following declarations.
+    # The names in paths that are normalised before policies see them.
     spellings = SPELLINGS
+    # The routes that serve the same request, so that a `deny` at one holds at all.
     same_routes = SAME_ROUTES
+    # The state that must not change while a write waits for its approval.
     subjects = SUBJECTS
     reviewed = (ARCHIVES,)  # Reports check the configurations of archives for unsafe settings.
+    # These writes only use `sys/`. They do not count as changes that stop a deletion which waits for its approval.
     transient_writes = ("control-group/*", "wrapping/*", "leases/*", "renew*", "revoke*", "namespaces/api-lock/*")
 
 

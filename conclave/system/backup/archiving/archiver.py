@@ -133,6 +133,7 @@ class Archiver:
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
         if vault.is_sealed:
+            # The process has just started, perhaps on an old disk. From now on, requests wait for the look.
             vault.role_gate.expect_look()
 
     def follow(self, *, has_archives: bool) -> None:
@@ -367,10 +368,12 @@ class Archiver:
         stored = read_archives(view)
         loss = read_loss(view)
         store_breaks(self.buffer, view)
+        # The findings build on the records that the role gate and the writers know. If `view` has other ones, an operator's
+        # change is in flight, and must not be overwritten.
         if loss != self._vault.role_gate.loss or any(
             it.status.settings != stored.get(name) for name, it in self.writers.items()
         ):
-            return  # An operator's change is in flight.
+            return
         updated = stored | {name: self._updated(it) for name, it in self.writers.items()}
         if updated != stored:
             store_archives(view, updated)
@@ -384,11 +387,14 @@ class Archiver:
             return Loss()
         standing = self._vault.role_gate.standing
         lacks = self._lacks()
+        # Once the loss has stopped the cluster, which then serves no secrets or logins, `served_until_ns` stays as it is.
         if loss.state is not State.STOPPED:
             # If the cluster has served no request since its start, all its accepted writes are from earlier terms, which
             # end at `inherited_ns`. Otherwise the time of its last write is unknown: 0.
             until_ns = self.buffer.inherited_ns if lacks and not standing.has_served else 0
             loss = structs.replace(loss, served_until_ns=until_ns)
+        # `is_resumed` is the operator's declaration that no secondary was promoted. Here it can only end: `standing` drops
+        # it after a read of the archive, or a new doubt.
         loss = structs.replace(loss, lacks=lacks, is_resumed=loss.is_resumed and standing.is_resumed)
         if restored := self._restored():
             return loss.without(*restored)
@@ -409,15 +415,19 @@ class Archiver:
         """Return how far the cluster has come with its first look; a standby judges by the leader's announcement."""
         vault = self._vault
         loss = self._vault.role_gate.loss
+        # A secondary needs no look, and neither does a cluster without archives.
         if vault.role.is_secondary or not self._buffering.is_open:
             return Look.DONE
         if vault.level < Level.ACTIVE:
             if not announced:
                 return Look.NOT_BEGUN
+            # The leader announces a checksum once it knows a genuine segment of that archive.
             return Look.DONE if all(it.known_checksum for it in announced) else Look.RESPONDING
         if self._updated_loss(loss).state is not loss.state:  # A loss has begun or ended, and that is not stored yet.
             return Look.STORING
         looks = {it.look for it in self.writers.values() if it.writes_segments}
+        # The archive for which requests wait longest decides. They wait longer for one that responds than for a silent one,
+        # and not at all for one that has failed.
         for look in (Look.RESPONDING, Look.SILENT, Look.FAILED):
             if look in looks:
                 return look
@@ -455,7 +465,8 @@ class Archiver:
             for name, writer in self.writers.items()
         )
         needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
-        # Only the active node has writers. The leader of a secondary may have none, but has no leader to follow either.
+        # A node that `leads` works out how far the archives have come, and the others follow its announcement. Writers show
+        # that this node leads, because only the active node has them. The leader of a secondary may have none.
         leads = bool(archives) or (self._vault.leads and self._vault.role.is_secondary)
         archived_index = min(needed, default=self.buffer.last_index) if leads else 0
         gate = self._vault.role_gate

@@ -36,7 +36,8 @@ def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
         return False
     if header.stored_generation:
         return True
-    # A segment of release 0.3.0 stores no generation. Its claim may be replaced only if the settings name that claim.
+    # A segment of release 0.3.0 stores no generation, so `generation` only counts its claims. Its claim may be replaced only
+    # if a promotion has put that claim's segment number into `replaced_claim`, which is otherwise 0.
     # `claims` has the segment numbers of all claims so far; the last one is that of the segment's owner.
     return settings.replaced_claim not in header.claims[-1:]
 
@@ -62,6 +63,15 @@ class Claim(Struct, frozen=True, kw_only=True):
 
     def may_write(self) -> bool:
         """Return False if it may only read; raise `InvalidRequest` if it must not use the place, or not take it over."""
+        # On a node without `pause_jobs`, a take-over always gives True. Without a take-over:
+        #
+        #     the cluster's own archive, or a new and empty place           True
+        #     the known place, which another cluster owns                   False
+        #     a new place with the segments of a secondary's primary        False
+        #     any other new place with another cluster's segments           OTHER_OWNER
+        #
+        # With `pause_jobs`, a node takes no archive from another cluster. If it may be a copy, it does not even write to
+        # its own.
         is_own = self._is_own(newest=None)
         may_be_a_copy = self._may_be_a_copy()
         if self.takes_over:
@@ -93,6 +103,7 @@ class Claim(Struct, frozen=True, kw_only=True):
         # A cluster that lacks some of its archived writes may go on if it gives them up, or if it moves to another place.
         if settings.is_behind and (self.takes_over or not self.is_known):
             settings = structs.replace(settings, is_behind=False, abandoned_ns=self._abandoned_ns(newest))
+        # A node that gets the archive in spite of `pause_jobs` is no copy, so `ignores_pause` lets it write.
         return structs.replace(settings, owner=self.cluster_id, ignores_pause=self.is_paused, may_be_empty=not newest)
 
     def _may_be_a_copy(self) -> bool:
@@ -121,6 +132,7 @@ class Claim(Struct, frozen=True, kw_only=True):
                 return False
         if head and head.owner == self.cluster_id:
             return True
+        # Now the place is empty, or its head belongs to a claim that these settings may replace, or to their own `owner`.
         if self.is_known:
             return settings.owner == self.cluster_id
         return head is None  # A new place is free if it is empty.

@@ -41,6 +41,7 @@ async def proven_lack(
     segment = await archive.require(newest.number)
     low = 1
     previous = None
+    # A proof is an authentic segment that this very cluster wrote, and not a second one that runs on a copy of its disk.
     is_proven = is_proof(segment)
     newest_checksum = segment.checksum
     # A binary search: `segment` is the earliest one known to be ahead, and `previous` is the one before `low`.
@@ -59,7 +60,8 @@ async def proven_lack(
     if not is_proven:
         return None
     revoked = await revoked_pairings(archive, pairings) if pairings else ()
-    # If the archive has the last entry of the old disks, it is in the first segment that is ahead, or in the one before.
+    # The history is *shared* if the archive has the last entry of the old disks. Only then can a restore count as continuing
+    # this cluster's state. That entry would be in the first segment that is ahead, or in the one before.
     is_shared = any(it and is_proof(it) and _has_entry(it, inherited_ns) for it in (previous, segment))
     return Lack(
         time_ns=newest.last.time_ns,
@@ -100,4 +102,6 @@ async def newest_header(archive: Archive) -> Header | None:
     head = await archive.head()
     if head is None:
         return None
+    # That is the head, the segment with the highest number, unless an emptied archive has begun again at 1, and its old
+    # objects were then copied back.
     return await archive.newest(head.header)

@@ -325,8 +325,11 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         seconds_max = context.read_seconds_max
         is_capped = False
         if not seconds_max or self._bridge is not None:
+            # For example, with a `head_seconds_max` of 30, a body of 10 MiB has earned a `seconds_max` of 10,270. Of these,
+            # 10,240 are forfeited: `_seconds` jumps to 10,241, and passes the limit 30 sweeps later unless more data arrives.
             seconds_max = context.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
             forfeited_seconds = seconds_max - max(context.head_seconds_max, STALL_SECONDS_MAX)
+            # The body is in memory if `_hold` has counted it. On the bridge, the application does that (`Caller.hold`).
             is_capped = self._held_bytes > 0 and forfeited_seconds > 0
             if is_capped:
                 self._seconds = max(self._seconds, forfeited_seconds + 1)
@@ -363,6 +366,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if not isinstance(head, Head):
             self._take_no_head(head)
             return False
+        # A head that has arrived in pieces was counted as an unfinished message until now.
         if self._held_bytes:
             self._hold(0)
         if head.headers is not self._known:
@@ -401,7 +405,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._known = headers
         self._selected = None
         self._request_headers = request_headers_of(headers.values)
-        if self._context.client_of is not None:
+        if self._context.client_of is not None:  # The listener accepts a client's address from a proxy.
             try:
                 self._client = self._context.client_of(self._remote, headers.all(b"x-forwarded-for"))
             except InvalidRequest as error:
@@ -520,6 +524,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if has_room and body.is_complete:
             self._received = body.rest
             if len(self._collected.data) > LARGE_BODY_BYTES:
+                # Without `_body`, and while the state is not IDLE, further bytes wait in `_received`.
                 self._body = None
                 self._state = _RESPONDING
                 asyncio.get_running_loop().call_soon(self._serve_collected)
@@ -542,6 +547,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if len(body) > LARGE_BODY_BYTES:
             asyncio.get_running_loop().call_soon(self._serve_large, parsed, body, is_counted)
         else:
+            # `_serve` leaves the state as it is if it sends a rejection. `data_received` then takes the next request.
             self._state = _IDLE
             self._serve(parsed, body, is_counted=is_counted)
 

@@ -208,7 +208,8 @@ class JobRunner:
     ) -> None:
         self.is_paused = False  # the key `pause_jobs`
         self.failed_tasks: deque[str] = deque(maxlen=FAILED_TASKS_MAX)  # their paths; some have succeeded since
-        # Its argument is `is_requested` of `require_unpaused`. It returns "" if external systems may be called.
+        # Returns why external systems must not be called now, or "". Its argument tells whether a client has caused the work.
+        # For example, a primary in doubt has a reason for all work. One that may have a successor has one for scheduled work.
         self._reason_to_wait = reason_to_wait
         self.flush_archives = flush_archives
         self.confirm = node.confirm
@@ -312,6 +313,7 @@ class JobRunner:
         """
         for lease_id in lease_ids:
             self._expected.pop(lease_id, None)
+        # Unless the client got the request's only lease, the loop looks for leases to roll back (`_plan_pending`).
         if {*lease_ids} != {handed_out}:
             self._has_pending = True
             self._wake.set()
@@ -461,6 +463,7 @@ class JobRunner:
         queue.due_ns = now_ns
 
     def _line_up(self, queue_id: bytes, queue: _Queue) -> None:
+        # A queue without `groups` stays due, until a later round has time for its `_find_groups`.
         if queue.groups:
             queue.is_waiting = True
             self._turns.add(*queue.groups, queue_id)
@@ -603,6 +606,7 @@ class JobRunner:
     async def _do(self, job: Job, queue: _Queue, scope: Scope) -> str:
         """Run a job; return the reason of a failure, or an empty string."""
         try:
+            # Before each external call, `confirm` raises `Unavailable` if another node may have taken over the job.
             async with time_limit(REQUEST_SECONDS_MAX, partial(self.confirm, scope)):
                 await self._attempt(job, scope)
         except SystemExit:
@@ -648,7 +652,7 @@ class JobRunner:
         name_job(f"{'task' if job.kind is JobKind.TASK else 'revocation'} in {context.mount.path}")
         self._require_may_run(job, context)
         work = self._work(job, context)
-        if work is None:  # an ordinary function: its changes share the job's entry
+        if work is None:  # The engine has finished at once, so its changes share one entry with the removal of the job.
             self._conclude(job, view)
             await self._commit(scope, view)
             return
@@ -681,8 +685,9 @@ class JobRunner:
             return
         if engine.only_reads_outside and not self.is_paused:
             return
+        # The first check makes every job wait. The second makes a task fail if only requested work may run. Revocations,
+        # rollbacks and cleanups count as requested.
         self.require_unpaused()
-        # Work that a client has requested may run now. Revocations and cleanups count as such; other tasks may have to wait.
         counts_as_requested = job.kind is not JobKind.TASK or job.is_cleanup
         if reason := self._reason_to_wait(counts_as_requested):
             raise InvalidRequest(reason)
@@ -692,11 +697,13 @@ class JobRunner:
         """Call the engine for a job. Return its coroutine, or None if nothing is left to wait for."""
         engine = context.engine
         if job.kind is JobKind.TASK:
-            Jobs(context.view).remove(job)  # the task may schedule itself again
+            # The task is removed first, because it may schedule itself again. If the engine returns a coroutine, this
+            # removal is never committed, and `_conclude` does it in a later transaction.
+            Jobs(context.view).remove(job)
             return _started(partial(engine.run_task, context, job.name), context.view)
         record = _record_of(job, context.view)
         if record is not None and job.kind is JobKind.PENDING:
-            record = secret_leases.opened(context.view, record)
+            record = secret_leases.opened(context.view, record)  # This decrypts the engine's data.
         if record is None:
             return None
         return _started(partial(engine.end_lease, context, secret_leases.as_held(record)), context.view)
@@ -708,7 +715,7 @@ class JobRunner:
             _conclude_revocation(job, view)
         elif job.kind is JobKind.PENDING:
             _conclude_rollback(job, view)
-        elif Jobs(view).at(job.path) == job:  # Otherwise the task has planned itself again.
+        elif Jobs(view).at(job.path) == job:  # Otherwise the task is removed already, or was scheduled again.
             Jobs(view).remove(job)
 
     async def _failed(self, job: Job, scope: Scope, error: str, queue_to_pause: _Queue | None = None) -> str:

@@ -102,9 +102,13 @@ async def check_absent(session: Session, creation: Sequence[EntryChange], passwo
 
     Return the indexes of the changes for which the engine may not search. A directory reports a hidden entry as missing.
     """
+    # The caller stores the undoing of an unchecked change only after the directory has confirmed that change.
     unchecked: set[int] = set()
-    # An earlier change may delete an entry that a later one adds again. A search now says nothing about that later change.
-    replaced: set[str] = set()  # such entries by their folded DNs, and such attributes by their owner paths
+    # All searches run before the first change, so they say nothing about an entry or attribute that an earlier change
+    # replaces. For example, a creation may delete an entry and add it again. `replaced` has the folded DNs of the entries
+    # that were added, deleted or renamed so far, and the owner paths of the attributes with any change but an addition.
+    # A change within one of these counts as checked, without a search.
+    replaced: set[str] = set()
     for index, whole in enumerate(creation):
         for change in single_changes([whole]):
             if change.kind == "modify":
@@ -146,7 +150,7 @@ async def _check_value_change(session: Session, change: EntryChange, replaced: s
     is_replaced = _owner_path(change.dn, part.attribute) in replaced or _folded(change.dn) in replaced
     if part.kind != "add" or is_replaced:
         return True
-    # Directories log filters, so no filter may contain a password.
+    # Directories log filters, so no filter may contain a password. Such a value gets no search, but counts as checked.
     if _PASSWORD_ATTRIBUTE.search(part.attribute):
         return True
     values = [each for each in part.values if each and password.encode() not in each]
@@ -203,6 +207,8 @@ def limited_to(done: Sequence[EntryChange], undoing: Iterable[EntryChange]) -> l
     for change in undoing:
         if change.kind == "add" or _folded(change.dn) in created:
             kept.append(change)
+        # The lease has not created this entry, so it may only undo its own changes of attributes. A deletion or a rename
+        # of the entry has no parts, and is dropped.
         elif parts := _limited_parts(done, change):
             kept.append(replace(change, changes=parts))
     return kept

@@ -275,11 +275,14 @@ class _Substitution:
         self._characters_left -= len(value)
         if self._characters_left < 0:
             raise InvalidRequest(f"the values would add more than {FILLED_CHARACTERS_MAX} characters to the statements")
+        # A *protected* placeholder stays quoted even if its string is joined into SQL: it is a quoted identifier, or the
+        # argument of a function such as `quote_ident`. With code in another language, no placeholder is protected.
         may_lose_quotes = self._has_other_language or (self._joins_sql and not span.is_protected)
         kind = span.kind
         if may_lose_quotes and kind is not Kind.BARE:
             kind = Kind.OPEN
         if kind is Kind.DIRECT:
+            # A backslash is doubled only where it escapes. Within dollar quotes, `span.quote` is empty.
             if span.has_escapes:
                 value = value.replace("\\", "\\\\")
             if span.quote:
@@ -300,6 +303,8 @@ class _Substitution:
         `kind` is NESTED or OPEN. `span.kind` is the scanner's verdict, which may be DIRECT if `_value` has made it OPEN.
         """
         forbidden = QUOTES + "\\"
+        # The value becomes part of a string that may be SQL itself. There, a `%` could be read by `format()`, and a `$` could
+        # end a dollar quote within that string (`has_dollars`).
         if span.kind is not Kind.DIRECT:
             if self._has_format:
                 forbidden += "%"
@@ -307,9 +312,9 @@ class _Substitution:
                 forbidden += "$"
         # A password or an expiration is valid SQL only within quotes. So a working statement quotes it in the executed
         # SQL, too, and it need not be plain. A name may well stand there without quotes.
-        is_unquoted = kind is Kind.OPEN and span.name not in {"password", "expiration"}
+        must_be_plain = kind is Kind.OPEN and span.name not in {"password", "expiration"}
         has_forbidden = any(character in value for character in forbidden)
-        if has_forbidden or (is_unquoted and _NOT_PLAIN.search(value)):
+        if has_forbidden or (must_be_plain and _NOT_PLAIN.search(value)):
             raise InvalidRequest(
                 f"{{{{{span.name}}}}} is in a string that may be executed, and its value has characters that cannot be "
                 f"quoted there; pass '{{{{{span.name}}}}}' to format() with %I or %L, or to QUOTE() in MySQL"

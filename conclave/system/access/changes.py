@@ -1,8 +1,7 @@
 """What each holder of a policy gains and loses by a new document, judged with all of the holder's policies.
 
 This is the dry run of a change to a policy. A *holder* is anything that has policies, such as a user, a group or a token
-(`holders.py`). A *grant* gives access at one path beside the policies, and a *guard* is a rule with a `deny` or a condition.
-A *template* is a rule's path with a value of the holder's identity in it. `patterns.py` explains patterns and their examples.
+(`holders.py`). A *grant* gives access at one path beside the policies. `patterns.py` explains patterns and their examples.
 
 Only the most specific rule decides. So a new rule can take away what another policy's wider rule grants, and a removed one
 can uncover it. A decision changes only where a changed rule decides before or afterwards. It is therefore enough to compare
@@ -52,7 +51,8 @@ _STEP_SECONDS: Final = 0.001
 _LISTINGS: Final = frozenset({"list", "scan"})
 _OPERATIONS: Final = {each.value: each for each in Operation}
 _UNKNOWN: Final = "\0"
-"""A template's value before the first login."""
+"""Stands for a value of the holder's identity that is unknown or hidden."""
+# It must equal `_NOT_YET` in `holders.py`, which stands for the ids and names that only a first login creates.
 
 
 class _Effect(Struct, frozen=True):
@@ -73,8 +73,8 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
     changes_templates = any(rule.is_templated for rule in changed)
 
     async def rows_of(holder: Holder) -> AsyncIterator[dict[str, Any]]:
-        # A template with a forbidden value denies all requests of its holder. So adding or removing one changes the holder's
-        # access everywhere, and not only near the changed rules.
+        # A *template* is a rule's path with a value of the holder's identity in it. A forbidden value denies all requests of
+        # the holder. So adding or removing such a template changes its access everywhere, not only near the changed rules.
         is_locked_out = changes_templates and any(_filled(holder, holder.load(each)) is None for each in versions)
         narrowing = everywhere if is_locked_out else near
         before, after = [await narrowing.inputs(holder, each) for each in versions]
@@ -145,7 +145,7 @@ class Near:
         narrowed = [await self._narrow(each) async for each in self._steps(whole)]
         policies = tuple(each for each in narrowed if each.all_rules or each.name == ROOT)
         templates = (template for policy in policies for template in policy.templates)
-        near_paths: list[str | None] = []  # one for each template
+        near_paths: list[str | None] = []  # one for each template; None leaves its rule out of the ACL
         async for template in self._steps(templates):
             path = filled[template]
             if path and self._is_near(path):
@@ -158,6 +158,7 @@ class Near:
         if self._reaches is None:
             self._reaches = await self._find_reaches()
         if policy not in self._narrowed:
+            # `for_any_entity` puts wildcards in place of a template's values, so the result serves all holders.
             rules = [each async for each in self._steps(policy.rules) if self._is_near(for_any_entity(each.path))]
             grant = policy.grant if policy.grant and any(self._is_near(it.path) for it in policy.grant.rules) else None
             self._narrowed[policy] = structs.replace(policy, rules=tuple(rules), grant=grant)
@@ -262,11 +263,13 @@ class Comparison:
         own, so it is examined in turn. The search starts at the changed rules, and examines each pattern once.
         """
         queue = [path async for path in self.steps(self._paths) if self._is_changed(path)]
+        # A *guard* is a rule with a `deny` or a condition. It also restricts the other routes to the same object.
         queue += sorted((await self._add_routes_of_guards()).difference(queue))
         changed_paths = set(queue)
         ever_queued = set(queue)
         async for path in self.steps(queue):  # The queue grows meanwhile.
             effect = await self._effect(path)
+            # The *parts* of a pattern are its overlaps with the rules. Only in those can another rule decide.
             parts = await self.parts(path)
             exceptions = [part async for part in self.steps(parts) if await self._effect(part) != effect]
             # A part within an exception can have the wider effect again, so it needs its own row.
@@ -334,6 +337,8 @@ class Comparison:
         routes: set[str] = set()
         for operation in (Operation.READ, Operation.UPDATE, Operation.DELETE):
             for get_acl in (lambda: before, lambda: after):
+                # `target.others` returns the same request at the engine's other routes. The engine may find them by the names
+                # in the rules, so each ACL is tried.
                 target, _, _ = judged(self._reader.ctx, example, operation, {}, get_acl)
                 if target.others:
                     routes.update(pattern_of(other.path) for other in target.others())
@@ -392,6 +397,7 @@ def _rights(ctx: RequestContext, acl: Acl, path: str) -> dict[str, list[object]]
         operation = _OPERATIONS.get(name)
         target = at_path.of(operation) if operation else at_path
         if operation is None:  # A capability such as "sudo". Of these, only "subscribe" has terms: its event types.
+            # `[False]` stands for no terms: it is the same in both ACLs.
             rights[name] = [_event_types(acl, target)] if name == "subscribe" else [False]
             continue
         rule = acl.rule_for(target, operation)
@@ -411,6 +417,7 @@ def _rights(ctx: RequestContext, acl: Acl, path: str) -> dict[str, list[object]]
 
 def _event_types(acl: Acl, target: Target) -> frozenset[str]:
     """Return the types of events that the deciding rule and the grants allow at a target."""
+    # The first covering rule decides, and `added` is what the grants add.
     rules = [*(each.permissions for each in acl.covering(target)[:1]), acl.effect(target).added]
     return frozenset(each for rule in rules if rule and rule.has_events for each in rule.event_types)
 

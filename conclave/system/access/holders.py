@@ -45,7 +45,7 @@ class Holder(Struct, frozen=True, gc=False):
     kind: str  # that of a login, or "entity" without one, "group", "token role" or "token"
     name: str
     path: str  # of its record in the API; may be empty
-    assigned: Assigned
+    assigned: Assigned  # pairs of a policy's or grant's name and its source
     entity: Entity | None = None
     groups: Sequence[GroupHead] = ()
     login: Login | None = None
@@ -65,6 +65,7 @@ class Holder(Struct, frozen=True, gc=False):
             policy = replaced[name] if name in replaced else self.reader.policy(name)
             if policy is None:
                 continue
+            # `Policy.withheld` is the same policy without its grant's capabilities, but with the grant's approval.
             is_grant_withheld = policy.grant and policy.name in self.withheld
             loaded.append(policy.withheld if is_grant_withheld else policy)
         return loaded
@@ -120,7 +121,8 @@ def way(name: str, sources: Sequence[str], words: str) -> dict[str, Any]:
 async def holders(reader: Reader) -> AsyncIterator[Holder]:
     """Yield the holders of a namespace, people first. Use `Reader.upwards` for all whose policies reach into it."""
     logins = await Logins.read(reader)
-    # The keys of the tokens that a new login would get. Such a token needs no holder of its own.
+    # The `_key` of each token that a new login would get. Such a token needs no holder of its own. The loop over the entities
+    # fills this set, so it must run before `_tokens`.
     explained: set[object] = set()
     # The paths of the logins that were yielded together with an entity.
     joined: set[str] = set()
@@ -181,6 +183,7 @@ async def group_holders(reader: Reader, only: Collection[str] | None = None) -> 
     async for group_id in group_ids:
         groups = await reader.groups([group_id])
         group = next((each for each in groups if each.id == group_id), None)
+        # A carrier only assigns grants to its one member (`_carried_for`), so it is no holder.
         if group and not is_carrier(group):
             caveat = "Only the provider knows all members of an external group." if group.type == EXTERNAL else ""
             path = f"identity/group/id/{group_id}"
@@ -243,6 +246,7 @@ def _token_holder(token: TokenRecord, base: Holder) -> Holder:
     of_creators = names_held(reader.grants, creator_ids(reader.view, holding))
     inherited = set(of_creators) - {name for name, _ in assigned}
     assigned += tuple((each, "creator") for each in sorted(inherited))
+    # Those grants permit the token nothing. Nor do the grants that were left out when its policies were chosen.
     withheld = frozenset(name for name, _ in assigned if is_withheld(name, token.policies, holding, inherited))
     return structs.replace(base, kind="token", path="", assigned=assigned, withheld=withheld)
 
@@ -253,6 +257,7 @@ async def _token_roles(reader: Reader) -> AsyncIterator[Holder]:
     assert mount is not None, "each namespace has the token method"
     async for name, record in records_in(reader, mount, "roles/"):
         role = TokenRole(name, **{field: record[field] for field in _ROLE_LISTS})
+        # With globs, every policy is tried. `role.policies` returns those of a token that requests just that one.
         offered = {each.name async for each in reader.policies()} if role.allowed_policies_glob else set()
         async for policy in cooperatively(sorted(offered.union(role.allowed_policies) - {DEFAULT}), PIECE):
             with suppress(InvalidRequest):  # The role does not allow this policy.

@@ -317,6 +317,7 @@ class RoleOperations(Engine):
         """Create or replace a role. Omitted fields get their defaults, unless that would lift a restriction."""
         if current := find_role(ctx.storage, name):
             stored = current.as_fields()
+            # The order matters: `_with_kept` puts omitted address ranges back, and `_with_kept_addresses` may empty them.
             body = _with_kept(ctx, body, stored)
             body = _with_kept_addresses(ctx, body, stored)
         else:
@@ -341,12 +342,15 @@ def _with_kept(ctx: Context, role: WriteRole, stored: WriteRole) -> WriteRole:
     For example, a script that writes only `allowed_domains` must not turn a stored `allow_localhost=false` back to true.
     """
     written_ttl = role.ttl
+    # `with_restrictions` gives each of these fields its stored value if the request omits it, and warns of that. It keeps
+    # a `ttl` or `max_ttl` only if that is shorter than the lifetime that would apply instead.
     role = with_restrictions(ctx, role, values_of(stored, _restrictions(ctx, role, stored)))
     # A certificate without extended key usages is valid for all of them. So if the write leaves none, the omitted ones stay.
     if not any(getattr(role, each) for each in _USAGES):
         role = with_restrictions(ctx, role, values_of(stored, _USAGES))
     if stored.not_after:
         # A fixed end overrides `ttl` and `max_ttl`, so it is a restriction only if it comes before the end they give.
+        # Only a `ttl` that this write sends counts here, but `max_ttl` may be a kept one.
         lifetime_seconds = written_ttl or role.max_ttl or ctx.mount.max_lease_ttl_seconds
         end_by_lifetime = ctx.wall_ns // NANOSECONDS + lifetime_seconds
         if parse_time(stored.not_after, "not_after") < end_by_lifetime:
@@ -387,11 +391,11 @@ def _with_kept_addresses(ctx: Context, role: WriteRole, stored: WriteRole) -> Wr
     addresses. It asks for every address only if it changes `allow_ip_sans` from false to true.
     """
     was_limited = stored.allow_ip_sans and bool(stored.allowed_ip_sans_cidr)
-    keeps_ranges = was_limited and is_whole_role(ctx, _SWITCHES)
+    keeps_ranges = was_limited and is_whole_role(ctx, _SWITCHES)  # `is_whole_role`: the write looks like Terraform's.
     if not keeps_ranges:
         role = _with_addresses(ctx, role)
     if was_limited and role.allow_ip_sans and not role.allowed_ip_sans_cidr:
-        report_lifted(ctx, ["allowed_ip_sans_cidr"])
+        report_lifted(ctx, ["allowed_ip_sans_cidr"])  # a warning
     return role
 
 

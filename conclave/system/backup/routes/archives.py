@@ -11,8 +11,7 @@ A write has two parts. `prepare` tries the bucket or directory, which takes time
 another request has changed them meanwhile.
 
 A *stop* is the state of a cluster that has gone back in time, so that its archive has writes that it lacks
-(`core/state/loss.py`). The *findings* are the fields of the settings that the archive's writer stores itself, such as
-`mark` (`ArchiveSettings.without_findings`).
+(`core/state/loss.py`). During a stop, `require_no_stop` rejects the request.
 """
 
 from collections.abc import Callable, Mapping
@@ -177,6 +176,7 @@ class ArchiveOperations:
 
     vault: Vault
     archives: Archives
+    # The web interface does not offer the paths that start like this among its generated pages (`Engine.unlisted`).
     unlisted = ("storage/raft/snapshot",)
 
     @operation(
@@ -225,6 +225,7 @@ class ArchiveOperations:
         # A primary whose segments have vanished from its archive suspects that a secondary was promoted (`EMPTIED`, in
         # `core/standing.py`). With a take-over, the operator declares that none was.
         if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:
+            # This counts as a read of the archive that has found no claim.
             vault.role_gate.confirm(vault.role_gate.standing.check_count)
         if self.archives.archiver is not None:
             # This waits briefly for the archive's new writer, so that a small state is archived when the client continues.
@@ -240,9 +241,11 @@ class ArchiveOperations:
             raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
         pairings = read_pairings(ctx.view) if name == self.vault.role.archive else {}
         requested = _requested(ctx, before, body)
+        # A take-over can end a stop. So the request must also be permitted after the lost writes, which may revoke its token.
         if body.take_over:
             await self.archives.require_lasting_rights(ctx, name)
 
+        # In the trial, each member tests its access to the place.
         trial = Trial(self.vault)
         revoked = set[str]()
         try:
@@ -260,6 +263,7 @@ class ArchiveOperations:
         change = _Change(
             name=name,
             before=before,
+            # A writer starts with the fault of lost objects if `reports_loss` is set. A write of the settings clears it.
             settings=structs.replace(settings, reports_loss=False),
             takes_over=body.take_over,
             only_renews_access=is_same_place and _only_renews_access(before, requested),
@@ -301,6 +305,7 @@ class ArchiveOperations:
         _warn_of_effects(ctx, change)
         store_archives(ctx.view, others | {change.name: change.settings})
         if change.takes_over:
+            # The writes in this archive that the cluster lacks are given up.
             store_loss(ctx.view, read_loss(ctx.view).without(change.name))
         # This check comes last, because the take-over may just have ended the stop. Its error undoes the writes above.
         if not change.only_renews_access:
@@ -327,6 +332,7 @@ class ArchiveOperations:
             store_archives(ctx.view, archives)
         return Response()
 
+    # This read stores nothing. `writes=True` makes it run on the leader, where the archive's writer is.
     @operation(
         "storage/raft/snapshot-auto/status/{name}",
         read=True,
@@ -445,6 +451,8 @@ def _changed(before: ArchiveSettings, body: ArchiveWrite) -> ArchiveSettings:
     _validate(settings)
     if body.retain is None:
         settings = structs.replace(settings, retain=_implied_retain(before, settings))
+    # `url` names the place that was last checked, and `checked` sets it again. `location` consists of the endpoint, `url` and
+    # `file_prefix`, so a new bucket or `path_prefix` does not show here. `checked` notices those by the place's URL.
     if settings.location != before.location:
         settings = structs.replace(settings, url="")
     return settings
@@ -497,6 +505,7 @@ def _validate(settings: ArchiveSettings) -> None:
         raise InvalidRequest('storage_type must be "local" or "aws-s3"')
     if not 1 <= settings.interval_seconds <= INTERVAL_SECONDS_MAX:
         raise InvalidRequest("interval is required, from one second to one year")
+    # 0 is valid, too, so `or 1` replaces it by a value within the range.
     if not SYNC_SECONDS_MIN <= (settings.sync_interval_seconds or 1) <= INTERVAL_SECONDS_MAX:
         raise InvalidRequest("sync_interval is from 10ms to one year, or 0 for base snapshots only")
     if not 1 <= settings.retain <= RETAIN_MAX:
@@ -511,7 +520,9 @@ def _require_unchanged(stored: ArchiveSettings | None, before: ArchiveSettings |
     """Reject a change whose checks have seen other settings than the stored ones."""
     if stored is None or before is None:
         is_unchanged = stored is None and before is None
-    else:  # The writer may have stored findings meanwhile. If they still hold, it does so again.
+    else:
+        # The archive's writer stores some fields itself: `is_behind`, and *findings* such as `mark`. A change of those is no
+        # conflict. This write overwrites them, and the writer stores them again if they still hold.
         stored = structs.replace(stored, is_behind=before.is_behind)
         is_unchanged = stored.without_findings() == before.without_findings()
     if not is_unchanged:

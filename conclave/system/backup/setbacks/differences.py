@@ -68,12 +68,14 @@ class Differences:
         """
         live = takewhile(lambda pair: pair[0].startswith(directory_id), self._live.pairs(directory_id))
         for key, record, is_equal in _merged(live, self._copied(directory_id), self._is_reencrypted):
+            # The walk stops early only when no counted record is left: each was yielded, or subtracted as a marker.
             if self._found_count == self.count:
                 return
             if self._ends_step(record):
                 yield None
             if not is_equal and self._is_ignored(key):
                 continue
+            # An equal record is decrypted, too: it may be the marker of a directory that has differences below it.
             has_name = len(key) == 2 * ID_BYTES  # the id of its directory, and the hash of its name
             name = self._name(key, record, is_equal=is_equal) if has_name else ""
             if name.endswith("/"):

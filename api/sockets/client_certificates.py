@@ -54,8 +54,8 @@ class RequestingContext(ssl.SSLContext):
         Args:
             certificates: the server's chain, as PEM.
             key: its private key, as PEM.
-            authorities: CAs that must have issued a client's certificate, as PEM. Without any, the handshake accepts
-                every certificate, or none if one is required.
+            authorities: CAs that must have issued a client's certificate, as PEM. Without any, every certificate
+                passes; with `CERT_REQUIRED`, every one fails.
             groups: the allowed key exchanges, as for `set_groups`; empty for the default.
             is_wanted: tells whether the next connection must provide the client's certificates.
 

@@ -103,7 +103,8 @@ class Tracker:
         """Return the highest index that a quorum of voters holds."""
         progress = self.progress
         if not self._outgoing:
-            # The same as below for the common case, without a temporary table.
+            # The same as `joint_index` for the common case, without a temporary table. A majority holds the lower median: if
+            # four voters hold 5, 7, 8 and 9, three of them hold 7.
             held = sorted([progress[voter].match for voter in self._incoming])
             return held[(len(held) - 1) // 2] if held else quorum.UNLIMITED_INDEX
         return self.joint_index({voter: progress[voter].match for voter in self.voters})

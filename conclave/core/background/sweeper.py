@@ -98,12 +98,14 @@ class Sweeper:
         index = view.area(AREA_MOUNT_INDEX)
         uuids, self._index_cursor = index.directory.list_piece(SWEPT, cursor, limit=MOUNTS_MAX)
         for uuid in uuids:
-            directory = index.get(SWEPT + uuid)  # the directory to sweep in that mount's storage
+            # The index names one directory of the mount's storage. An auth mount can have lockouts beside that one.
+            directory = index.get(SWEPT + uuid)
             if directory and any(map(view.mount_storage(uuid).exists, (directory.decode(), LOCKED_USERS))):
                 self._add(view, view_of_mount(view, uuid).router.by_uuid.get(uuid))
         return 1 + len(uuids)
 
     def _add(self, view: StateView, mount: Mount | None) -> None:
+        # A mount gives up to two places: its lockouts, which the core sweeps, and the directory that its engine declares.
         if mount is None or mount.path == SYSTEM_PATH or _has_no_tickets(view, mount):
             return
         if mount.is_auth and view.mount_storage(mount.uuid).exists(LOCKED_USERS):
@@ -116,6 +118,7 @@ class Sweeper:
     def _sweep(self, view: StateView, limit: int) -> int:
         place = self._places.pop()
         owner = view_of_mount(view, place.mount_uuid)
+        # Since the place was found, its namespace may have been sealed, or its mount removed.
         if owner.is_sealed or place.mount_uuid not in owner.router.by_uuid:
             return 1
         storage = owner.mount_storage(place.mount_uuid)
@@ -135,4 +138,5 @@ def _has_no_tickets(view: StateView, mount: Mount) -> bool:
 
     That engine sweeps *tickets*: short-lived records such as unfinished logins (`core/login/tickets.py`).
     """
+    # `ON_DEMAND` is the key of the identity engine.
     return mount.engine_key == ON_DEMAND and not view.mount_storage(mount.uuid).exists(tickets.DIRECTORY)

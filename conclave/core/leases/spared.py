@@ -57,6 +57,7 @@ def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float) -> 
     Another cluster can only have renewed the leases that were issued up to `until_ns`, so later ones are revoked. The
     exception is a sealed namespace, whose expired leases are all spared.
     """
+    # Without a `_ROW`, the search starts at the beginning of the expiry table.
     first_row = view.area(AREA_WALK).get(_ROW) or b""
     expired, looked_at = leases_of(view).due(view.now_ns, limit, skip, first_row)
     for lease in expired:
@@ -77,6 +78,7 @@ def _may_reach_outside(view: StateView, lease: LeaseRecord) -> bool:
         return holds_leases(view, lease.token) or view.area(AREA_TOKENS).exists(f"child/{lease.token}/")
     mount = view.router.by_uuid.get(lease.mount_uuid)
     engine = None if mount is None else view.engine_of(mount)
+    # If the mount is gone, or this node cannot use its engine, the effect is unknown. It then counts as external.
     return engine is None or (engine.calls_outside and not engine.only_reads_outside)
 
 
@@ -88,10 +90,12 @@ def expire_spared(view: StateView, limit: int, skip: int) -> int:
         lease_id = (spared.get(name) or b"").decode()
         owner = view.view_of_id(lease_id)
         if owner is not None and owner.is_sealed:
+            # This notes the lease, so that it is revoked once its namespace is unsealed.
             postpone(owner, lease_id)
         elif owner is not None:
             lease = leases_of(owner).lookup(lease_id)
-            # The expiry is checked again: if a client chose the token's id, a new token may have the same id by now.
+            # The expiry is checked again: if a client chose the token's id, a new token may have the same id by now. An
+            # `expires_ns` of 0 means never.
             if lease is not None and 0 < lease.expires_ns <= view.now_ns:
                 revoke_lease(owner, lease)
         spared.delete(name)
@@ -166,6 +170,7 @@ def _visit_token(view: StateView, visit: _Visit, token: str, cursor: bytes, limi
         names, cursor = tokens.directory.list_piece(f"child/{token}", cursor, limit=limit)
         for name in names:
             _plan(view, _Visit.HELD, name)
+    # The listing continues in a later visit. Once a token's leases are all listed, its children follow.
     if cursor:
         _plan(view, visit, token, cursor)
     elif visit is _Visit.HELD:
@@ -177,4 +182,6 @@ def _plan_lease(view: StateView, lease_id: str) -> None:
 
 
 def _plan(view: StateView, visit: _Visit, name: str, data: bytes = b"") -> None:
+    # `name` ends in the id of its namespace, so `walk_step` finds each namespace's visits in a directory of their own:
+    # "due" for the root namespace, and "due.<namespace id>" for the others.
     view.root.area(AREA_WALK).put(f"{qualified('due', namespace_id_in(name))}/{visit}:{name}", data)

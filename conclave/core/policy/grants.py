@@ -148,13 +148,15 @@ class GrantRules:
         added = None
         if rules:
             added = reduce(merged, [each.permissions for each in rules])
+            # `rules[0]` stands for all rules here. Only a grant for secrets leaves reads free of an approval for changes.
             for guard in guards:
                 added = _guarded(added, guard.permissions, spares_reading=self._has_secrets(rules[0]))
         return Effect(added, approval.permissions if approval else None, rules, guards, stopped)
 
     def _judge_each(self, target: Target) -> tuple[list[Covering], list[Covering], list[tuple[Covering, Covering]]]:
         """Return the `rules`, `guards` and `stopped` of an effect."""
-        # `folds` normalise the segments that have several spellings. `GUESSED` stands in for those of a missing plugin.
+        # `folds` normalise the segments that have several spellings. If this node lacks the mount's plugin, they are unknown,
+        # and `GUESSED` stands in for them. `covering` then returns nothing if a rule for a similar name says something else.
         if GUESSED in target.folds.values():
             if not self.all_rules.covering(target):
                 return [], [], []  # Without its plugin, this node cannot tell which written rules cover the path.
@@ -193,9 +195,10 @@ class GrantRules:
         return [Covering(path, [path], each) for path, each in self._written.by_path.items() if is_denial(each)]
 
     def _most_specific(self, target: Target) -> Covering | None:
-        """Return the written rule that a grant's rule must match or beat. For a listing, patterns for "a/" precede "a"."""
+        """Return the most specific written rule at a target. For a listing of "a/", a pattern must match "a/"."""
         written = self._written.covering(target)
         if target.path.endswith("/"):
+            # This leaves out the patterns that match only "a". Exact rules count in both forms.
             for_folder = {each.path for each in self._written.matches(target.path, target.folds)}
             written = [each for each in written if each.path in for_folder or not is_pattern(each.path)]
         return max(written, key=lambda each: precedence(each.path), default=None)
@@ -221,6 +224,7 @@ class GrantRules:
         return Target(data_start + rest, {index + shift: fold for index, fold in target.folds.items()})
 
     def _has_secrets(self, rule: Covering) -> bool:
+        # A grant for a role or a key has no `data_rule`.
         return bool(self._grant_of(rule).data_rule)
 
     def _grant_of(self, rule: Covering) -> Granted:
@@ -246,7 +250,9 @@ class GrantRules:
         for guard in _guards_among(self._written.all_matches(route)):
             if is_denial(guard.permissions):
                 yield guard
-            else:  # With a `twin`, a read does the same as another operation, so it is not exempt from approvals.
+            else:
+                # A route has a `twin` if a read and an update are the same request there, as for fetching credentials. A read
+                # is then not exempt from approvals.
                 permissions = _guarded(_ANYTHING, guard.permissions, spares_reading=route.twin is None)
                 yield structs.replace(guard, permissions=permissions)
 
@@ -258,6 +264,7 @@ class GrantRules:
             above = {each.path for each in self._written.all_matches(Target(rule.path))}
             for path, written in self._written.by_path.items():
                 is_inside = is_pattern(rule.path) and rule_below(path, folder)
+                # A guard limits the grant however wide it is; any other rule only if it is more specific.
                 is_limit = not written.only_grants or precedence(path) > precedence(rule.path)
                 if is_limit and (is_inside or path in above):
                     found.update(written.policies)
@@ -270,7 +277,10 @@ class GrantRules:
         return self._adds_within(folder + "*") or any(map(self._adds_within, below))
 
     def _adds_within(self, rule_path: str) -> bool:
-        """A denial of `a/+` stops a grant of `a/*` only at one depth, so the deeper paths are tried, too."""
+        """Tell whether the grants add anything at a path that `rule_path` matches."""
+        # The rule's path serves as a sample of a request's path, with "*" as an ordinary name. A written rule that ends in
+        # `*` stops a grant at all depths, but others only at one. A denial of `a/+` stops a grant of `a/*` at the sample
+        # "a/*", but not at the next one, "a/*/*".
         while (effect := self.effect(rule_path)).added is None:
             if all(cause.path.endswith("*") for _, cause in effect.stopped):
                 return False
@@ -289,6 +299,7 @@ def _merged_rules(policies: Sequence[Policy]) -> Merged:
 
 
 def _guards_among(written: Sequence[Covering]) -> list[Covering]:
+    # `only_grants` is not about grants. It says that a rule only permits: it has capabilities, but no `deny` or condition.
     return [each for each in written if not each.permissions.only_grants]
 
 
@@ -308,6 +319,8 @@ def _guarded(added: Permissions, guard: Permissions, *, spares_reading: bool) ->
         if group.guards_events:  # A subscription cannot wait for an approval.
             capabilities -= {SUBSCRIBE}
         group = _for_all_changes(group, spares_reading=spares_reading)
+    # `common` permits only what both arguments permit. So the guard gets the added capabilities and event types first, and
+    # only its conditions narrow the result.
     terms = structs.replace(guard, capabilities=capabilities, event_types=added.event_types, control_group=group)
     return common(terms, added)
 

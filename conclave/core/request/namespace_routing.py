@@ -84,6 +84,7 @@ def locate(request: Request, root: StateView, places: Places) -> tuple[Request, 
         and Works.IN_DELETED_NAMESPACES not in places.of(path, request.operation)
     ):
         target = None  # Its tokens are revoked. Its leases may remain, so only the routes for those move there.
+    # An operation of a token on itself moves to any namespace. All others move only downwards.
     if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
         if not target.is_within(namespace.id):  # Later checks cover only the target and its ancestors.
             check_open(root.within(namespace))
@@ -138,6 +139,7 @@ def check_serves(view: StateView, request: Request, places: Places) -> None:
         check_open(view)
         return
     works = places.of(request.path, request.operation)
+    # Unlike the other flags, this one is looked up by the path alone, whatever the operation is.
     despite_lock = request.path.rstrip("/") in places.paths(Works.IN_LOCKED_NAMESPACES)
     check_open(
         view,
@@ -162,9 +164,12 @@ def check_open(
     namespace = view.namespace
     if not namespace.id:
         return
+    # `lineage` is the namespace with its ancestors, except the root. A child of the root needs no such lookup.
     for each in view.namespaces.lineage(namespace) if len(namespace.ancestors) > 1 else (namespace,):
+        # An *abandoned* namespace is being deleted without its key. It serves nothing, even with `despite_deletion`.
         if each.is_abandoned or (each.is_deleting and not despite_deletion):
             raise NotFound(NOT_FOUND)
+        # `despite_lock` passes only the namespace's own lock, not that of an ancestor.
         if each.lock and not (each is namespace and despite_lock):
             raise Unavailable(f'{NAMESPACE_LOCKED} - "{each.path}" must be unlocked to gain access.')
     if view.is_sealed and not despite_seal:

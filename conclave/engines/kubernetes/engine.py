@@ -172,15 +172,19 @@ class Kubernetes(Engine):
 
     # These attributes describe the engine to the core; `sdk/engine/base.py` explains each of them.
     type = "kubernetes"
+    # A grant of the level `use` for a role permits requesting its credentials.
     grantable = (usable("roles/{name}", {"creds/{name}": "update"}),)
+    # A request for credentials that has waited for an approval runs only if its role is unchanged.
     subjects = (Subject("creds/{name}", role="roles/"),)
     recoverable = (Recoverable("roles/{name}", fields=_as_written),)
     spellings = (Spelling("creds/{name}", str.lower),)
     reported = (REPORTED_ROLES, Checked(REPORTED_ROLES, Role, check_role))
     reviewed = (Reviewed("config", _risks_of_config), Reviewed(REPORTED_ROLES, _risks_of_role))
+    # A restore reports it if it sets the token in `config` back.
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: [config.token]),)
     importer = "conclave.engines.kubernetes.importing:KubernetesImporter"
     calls_outside = True
+    # The core regularly calls `sweep` for each record in this directory.
     swept = "created/"
 
     @operation("check", read=True)

@@ -225,6 +225,7 @@ class DynamicRoleOperations(Engine):
         """List the roles below a path."""
         return list_names(ctx.storage, f"role/{path.lower()}", body)
 
+    # Clients send a read, but it creates entries and a lease. `writes` makes it run on the leader.
     @operation("creds/{name...}", read=True, writes=True)
     @hints(title="Generate credentials", belongs_to="role")
     async def credentials(self, ctx: MountContext, name: str) -> Step:
@@ -237,15 +238,18 @@ class DynamicRoleOperations(Engine):
         creation = subject.changes(role.creation_ldif)
         deletion = subject.changes(role.deletion_ldif)
         rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
+        # No template may touch the account with which the engine itself logs in.
         if any(config.is_own(subject.username, change.dn) for change in (*creation, *deletion, *rollback)):
             raise own_account_error("creation_ldif, deletion_ldif or rollback_ldif")
         leased = DynamicLease(name, deletion, deletion_hash(role.deletion_ldif), replace(subject, password=""))
+        # One storage path for each entry and value that the creation adds. The paths are also the names of their locks.
         owned = owner_paths(creation, "add")
         async with (
             locked(ctx, [undo_path(subject.seed), *owned], "the entry"),
             engine_session(ctx, subject.password) as session,
         ):
             try:
+                # This raises if such an entry or value exists. It returns the indexes of the unchecked changes.
                 unchecked = await check_absent(session, creation, subject.password)
                 # The lease must not begin without an undoing, or its revocation would apply the whole deletion.
                 is_first_change_checked = 0 not in unchecked
@@ -253,6 +257,7 @@ class DynamicRoleOperations(Engine):
                 lease = await ctx.begin_lease(
                     leased, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=TARGET
                 )
+                # The templates get the lease's real expiry in place of the estimate.
                 subject = replace(subject, expires_ns=ctx.to_wall(lease.expires_ns))
                 names = await _create_entries(ctx, session, role, subject, unchecked)
             except DirectoryRejection as rejection:
@@ -327,6 +332,7 @@ async def _undo(
 async def _store_undoing(ctx: MountContext, role: Role, subject: TemplateData, sent: list[EntryChange]) -> Claim:
     """Store what the lease's revocation has to undo if the request ends after these changes."""
     rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
+    # `limited_to` keeps the part that concerns the sent changes. If none was sent, the undoing is stored, but is empty.
     undoing = Claim(
         lease_id="",
         issued_ns=ctx.now_ns,
@@ -352,6 +358,7 @@ async def revoke_entries(ctx: MountContext, lease: HeldLease, leased: DynamicLea
         else:
             await _delete_entries(ctx, leased.deletion, spared, current=_changed_deletion(ctx, leased))
 
+    # This deletes the lease's own claims. An undoing stays until the engine's `sweep` removes it.
     def release(step: MountContext) -> Response:
         for path in claims:
             claim = step.storage.get(path, Claim)

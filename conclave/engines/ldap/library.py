@@ -168,8 +168,9 @@ class LibraryOperations(Engine):
     async def write_library(self, ctx: MountContext, name: str, body: WriteLibrary) -> Response:
         """Create or change a library: a set of accounts that clients can borrow. Added accounts get new passwords."""
         name = checked(name)
-        configured(ctx)
+        configured(ctx)  # It raises if the mount has no configuration.
         async with locked(ctx, [LIBRARIES.path(name)], "the library"):
+            # New accounts need new passwords, and so calls to the directory. Any other change is one step in storage.
             if _added(ctx, name, body):
                 before = LIBRARIES.get(ctx, name) or Library([])
                 async with locked_accounts(ctx, [*before.service_account_names, *(body.service_account_names or ())]):
@@ -258,19 +259,21 @@ async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, i
     library = _library(ctx, name)
     allows_any_caller = is_forced or library.disable_check_in_enforcement
     borrowed = _borrowed(ctx, name, library, usernames)
-    own = [account for account in borrowed if allows_any_caller or _is_borrower(ctx, account)]
-    if not usernames and len(own) > 1:
+    returnable = [account for account in borrowed if allows_any_caller or _is_borrower(ctx, account)]
+    # Without names, the caller's only loan is meant, and the loans of others are ignored. Named accounts must all be
+    # returnable, unless they are not checked out.
+    if not usernames and len(returnable) > 1:
         raise InvalidRequest(
             "when multiple service accounts are checked out, the 'service_account_names' to check in must be provided"
         )
-    others = [account for account in borrowed if account not in own]
+    others = [account for account in borrowed if account not in returnable]
     if usernames and others:
         raise InvalidRequest(
             f"\"{others[0].username}\" can't be checked in because it wasn't checked out by the caller"
         )
-    if own:
-        await _take_back(ctx, own)
-    return Response({"check_ins": [account.username for account in own]})
+    if returnable:
+        await _take_back(ctx, returnable)
+    return Response({"check_ins": [account.username for account in returnable]})
 
 
 def _borrowed(ctx: Context, name: str, library: Library, usernames: Sequence[str]) -> list[Account]:
@@ -328,7 +331,10 @@ async def _take_over(ctx: MountContext, name: str, body: WriteLibrary) -> None:
     # All accounts are looked up first, so that a misspelled name fails before any password has changed.
     async with engine_session(ctx) as session:
         rotations = [AccountRotation(each, await find_dn(ctx, session, each)) for each in accounts]
-    before, replaced = await ctx.atomically(lambda step: (LIBRARIES.get(step, name), _write(step, name, body, added)))
+    # For `restore`: the library before the write, and the records of accounts that the write deletes or overwrites.
+    before, former_accounts = await ctx.atomically(
+        lambda step: (LIBRARIES.get(step, name), _write(step, name, body, added))
+    )
 
     def restore(step: MountContext) -> None:
         """Undo the write of the library. The caller has checked that no password has changed."""
@@ -336,7 +342,7 @@ async def _take_over(ctx: MountContext, name: str, body: WriteLibrary) -> None:
             return
         for username in added:
             forget(step, username)
-        for account in replaced:
+        for account in former_accounts:
             save(step, account)
         if before is None:
             step.storage.delete(path)
@@ -385,6 +391,8 @@ def _added(ctx: Context, name: str, body: WriteLibrary) -> list[str]:
     """Return the accounts that a change adds, or that an interrupted change has left without a password."""
     library = _changed(LIBRARIES.get(ctx, name), body)
     found = {each: find(ctx.storage, each) for each in library.service_account_names}
+    # `is_incomplete` means that the first password was never set. An account of another library or of a static role is
+    # listed only so that `check_free` rejects it.
     added = [each for each, it in found.items() if it is None or it.is_incomplete or it.owner != f"library/{name}"]
     for each in added:
         check_free(ctx, each, f"library/{name}")
@@ -405,7 +413,8 @@ def _write(ctx: MountContext, name: str, body: WriteLibrary, added: Sequence[str
     replaced = _stored_accounts(ctx, added)
     for username in added:
         adopt(ctx, Account(username, f"library/{name}", is_requested=True))
-    # After a denied password, rotations try no further login. A write of the library lets the next one try again.
+    # An account has a `doubt` if the directory has denied a login with its password. Rotations then try no further login,
+    # which could lock the account. `UNTRIED` lets the next rotation try again.
     for username in folded_names:
         account = find(ctx.storage, username)
         if account is not None and account.doubt:
@@ -420,6 +429,7 @@ def _stored_accounts(ctx: Context, usernames: Sequence[str]) -> list[Account]:
 
 
 def _release(ctx: MountContext, usernames: Sequence[str]) -> list[Account]:
+    # This deletes the records of accounts that leave a library, and returns them.
     accounts = _stored_accounts(ctx, usernames)
     for account in accounts:
         if account.loan is not None:

@@ -105,6 +105,8 @@ class StateCopy:
         self.barrier.replace_keyring(keyring.with_oldest_term(self.barrier.keyring.oldest_term))
         self._oldest_term = keyring.oldest_term
         if keyring.full_term:
+            # After a full rotation, this record tells how far the records are encrypted again. The file's own is replaced
+            # with one that says: no record has an ended key term, and no re-encryption is running.
             store_fixed(self.view(), REENCRYPTION_KEY, Reencryption(keyring.oldest_term))
 
     def without_ended_terms(self, pairs: Pairs) -> Pairs:
@@ -175,6 +177,7 @@ def rejecting(*, takes_other_keys: bool = False) -> Iterator[None]:
         raise InvalidRequest(str(error)) from error
     except WrongKey as error:
         log.warning("rejected a snapshot", extra={"reason": str(error)})
+        # `FOREIGN` advises a forced restore, which does not help if other keys were accepted already.
         raise InvalidRequest(str(error) if takes_other_keys else FOREIGN) from error
     except Full as error:
         raise TooLarge(NO_SPACE) from error
@@ -216,6 +219,12 @@ async def verify(vault: Vault, replay: Replay, keys: Keys | None, *, takes_other
         raise WrongKey("the snapshot has no keyring")
     # There are three kinds of files. This cluster's own has a keyring that one of its root keys opens. An earlier primary's
     # has another root key, but replication has given this cluster the keyring. Any other file cannot be authenticated.
+    #
+    #   file                    result without `takes_other_keys`           result with it
+    #   this cluster's          the file's keyring                          the file's keyring
+    #   an earlier primary's    this cluster's keyring on a primary;        this cluster's keyring after a full rotation;
+    #                           otherwise `WrongKey`                        otherwise None
+    #   any other               `WrongKey`                                  None
     keyring = _own_keyring(clear[KEYRING_KEY], keys, earlier) if keys else None
     if keyring is not None:
         await vault.store.in_thread(partial(replay.authenticate, keyring))
@@ -276,11 +285,13 @@ async def _shared_keyring(store: ReplicatedState, replay: Replay, keyring: Keyri
 
 
 def _own_keyring(wrapped: bytes, keys: Keys, earlier: Sequence[bytes]) -> Keyring | None:
+    # This returns the file's keyring if a present or earlier root key of this cluster opens it, and otherwise None.
     for root_key in (keys.root_key, *reversed(earlier)):
         try:
             keyring = unwrap_keyring(root_key, wrapped)
         except WrongKey:
             continue
+        # The name key hashes the names of records. With another one, the file's records have other storage keys.
         if keyring.name_key != keys.barrier.keyring.name_key:
             raise WrongKey("the snapshot's keyring has another name key")
         return keyring

@@ -79,6 +79,7 @@ class ClusterAuthority:
         if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
         join_key = self._secret(JOIN_KEY)
+        # This is the root key of the state that was read. During a rotation, `keys` can also hold another one.
         root_key, _ = keys.stored_in(view.transaction)
         return join_proofs.JoinKeys(join_key, root_key, public_key)
 
@@ -123,6 +124,7 @@ class ClusterAuthority:
                 if is_stored:
                     return
             except NotAlone as error:
+                # Only a cluster of one node can get a new authority in this way, so further attempts are useless.
                 log.error("no node can join, and no certificate can be renewed", extra={"reason": str(error)})  # noqa: TRY400
                 return
             except (ClusterError, RequestError, StorageError) as error:
@@ -142,6 +144,7 @@ class ClusterAuthority:
         def store(view: StateView) -> None:
             store_secret(view, node.serving_keys(), AUTHORITY_KEY, own)
             if not node.role.is_secondary:  # A secondary gets the new key term when it is promoted.
+                # Add the key term, and record that the state comes from a snapshot, so that the engines' clock tasks run.
                 rotate(view, node.serving_keys())
                 note_restore(view)
 

@@ -7,8 +7,8 @@ An *issuer* is a CA certificate with its settings. Issuers with the same subject
 one *authority*, whose id is a hash of both. It has one CRL. Certificates refer to their authority, so their revocations
 survive the deletion and a later import of an issuer.
 
-An *external* key stays in an HSM or another server, and the mount only has a reference to it. Routes name an issuer or a key
-by a *reference*, too: its id, its name, or "default".
+An *external* key stays in an HSM or another server; the mount only has its `external_ref`. Routes name an issuer or a key
+by a *reference*: its id, its name, or "default".
 
 `storage.recall` caches a decoded record while it stays the same. So parsed certificates and keys are cached as
 `cached_property` values of the records, which needs `dict=True`. They leave memory when a record changes or the node is
@@ -196,6 +196,7 @@ class Issuer(Struct, array_like=True, dict=True):
     @property
     def reference(self) -> str:
         """The `signer_reference` of the certificates that it signs."""
+        # This is a hash of its subject and key identifier, not a reference by which routes name it; see `add_issuer`.
         return _reference(self.subject, self._own_identifier.digest)
 
     @property
@@ -443,6 +444,7 @@ class Catalog(Struct, array_like=True):
     def save(self, ctx: Context) -> None:
         """Store the changes."""
         self.modified = ctx.wall_ns // NANOSECONDS
+        # `catalog_of` still returns the catalog from before this change, so the comparison must precede the `put`.
         if self.default_issuer != catalog_of(ctx.storage).default_issuer:
             ctx.emit("pki/default-issuer-change", "config/issuers", issuer_id=self.default_issuer)
         ctx.storage.put(_CATALOG, self)

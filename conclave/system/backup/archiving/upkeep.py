@@ -110,6 +110,7 @@ class Upkeep:
             # An inspection that is not due lists only the newest segments. So the first status need not wait for the
             # long listing that follows.
             await self._inspect(status.head, is_due=False)
+        # `is_requested`: a client has read the status during this round. The next turn then need not wait for its time.
         is_hurried = status.is_requested and self._can_hurry
         is_due = self._now_seconds() >= self._inspection_due_seconds or is_hurried
         head = status.head or self._inspected  # An emptied archive has none until its reset is stored.
@@ -127,6 +128,7 @@ class Upkeep:
     def note_damage(self, head: Header) -> None:
         """Read the period of a failed verification again, and end it with a reset."""
         self._survey.doubt(head)
+        # Each damaged base counts once towards the limit of resets.
         if not self.is_damaged(head.base):
             self._failed_resets.add()
         self._damaged_base = head.base
@@ -144,6 +146,7 @@ class Upkeep:
         status = self._status
         survey = self._survey
         began_seconds = self._now_seconds()
+        # The writer goes on storing segments meanwhile. With this copy, `note_survey` finds those and keeps them on offer.
         written = dict(status.written)
         await self._list(head, is_due=is_due)
         periods = await self._find_periods(head, began_seconds)
@@ -153,6 +156,8 @@ class Upkeep:
         self._inspected = head
         self.is_listed = self.is_listed or is_due
 
+        # `ends` has the last segment of each run of linked segments, in the order of their numbers. `demotion.py` uses
+        # `highest` to notice that another cluster has taken the archive over.
         status.highest = max(survey.ends, key=lambda end: end.stored_generation, default=None)
         status.lost_base = None if is_whole else head.base
         status.warnings = survey.warnings if self.is_listed else [UNCHECKED]
@@ -160,7 +165,9 @@ class Upkeep:
         # These are the times that the status has offered so far, so they must be taken before `note_survey`. Periods in
         # cold storage or with an unreadable base are left out, because they are not lost.
         offered = Times(status.readable(survey.restorable(status.whole_periods)))
+        # `lost_since_ns` is the start of the lost periods before the first whole one, or 0. It needs a complete listing.
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
+        # If the newest period is not whole, or reads are denied, no times are passed, so no older loss is newly reported.
         can_judge_older = is_whole and not survey.denials
         self._report_older_losses(offered if can_judge_older else Times([]))
         self._log_new_gaps()
@@ -174,9 +181,12 @@ class Upkeep:
         """Survey the listed objects, try to read samples of the bases, and report a denial."""
         survey = self._survey
         faults = self._status.faults
-        await self._sampler.sample(self._chain.archive.store, began_seconds)  # The survey raises if it cannot read.
+        # A sample only notes its failures. If the store cannot be read at all, the survey raises.
+        await self._sampler.sample(self._chain.archive.store, began_seconds)
         if head.base.name in self._sampler.denied:
+            # The survey skips objects that look unchanged. `doubt` makes it read all of the head's period again.
             survey.doubt(head)
+        # The survey need not download this writer's large segments if they are listed with the sizes that were stored.
         survey.recognise(dict(self._chain.written_sizes))
         periods = await survey.find_periods()
         await self._sampler.sample_new(self._chain.archive.store, periods, began_seconds)
@@ -285,6 +295,7 @@ class Upkeep:
 
     async def _take_turn(self, after: int, pages_max: float) -> None:
         began_seconds = self._now_seconds()
+        # `list_segments` returns the number after which to continue, or 0 if it has reached the end.
         self._older_after = await self._survey.list_segments(after, pages_max)
         last = self._older_after or NUMBER_MAX
         # This turn replaces the earlier ones that ended within its numbers.
@@ -331,9 +342,12 @@ class Upkeep:
             return
         # `first` is the number of the first segment to keep: 0 if all periods stay, and None if nothing may be deleted.
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
+        # Nothing is deleted if the archive ends with another base than the head's. Nor if a denied segment below `first`
+        # was stored after the kept ones, because it may belong to a newer history.
         if first is not None and survey.ends[-1].base == head.base and not survey.has_younger_denial(first):
             kept = [it for it in survey.restorable(survey.periods) if it.base.segment >= first]
-            # The status stops offering the old periods before their objects are deleted.
+            # The status stops offering the old periods before their objects are deleted. Lost periods before `first` are
+            # deleted, too, so they stop counting as a gap.
             status.note_survey(kept, lost_since_ns=0 if first else survey.lost_since_ns, written={})
             try:
                 await delete_old(self._chain.archive, survey, first)
@@ -341,6 +355,7 @@ class Upkeep:
                 self._failed_retentions += 1
                 pause_seconds = backoff_seconds(self._failed_retentions, LOOK_SECONDS, RETRY_SECONDS, jitter=0)
                 self._retention_retry_seconds = self._now_seconds() + pause_seconds
+                # Some old periods may still be whole, so they are offered again.
                 status.note_survey(await survey.find_periods(), lost_since_ns=0, written={})
                 raise
         self._retained_base = head.base

@@ -106,6 +106,7 @@ class ExternalKeyOperations:
             _table(step).put_config(config, record)
             return Response(warnings=warnings)
 
+        # `conclude` runs the last step now, instead of after the handler's return, because more work must follow it.
         response = await ctx.conclude(store)
         # A PIN that is sent again gets one more attempt, even if it was rejected before.
         if body.pin and not body.verify:
@@ -179,6 +180,7 @@ class ExternalKeyOperations:
         table = _table(ctx)
         path = normalize(mount, is_auth=False)
         table.put_grants(config, key, table.grants(config, key) | {path})
+        # `in_the_way` returns the path of a mount at, above or below this one. So it returns `path` only for a mount there.
         if ctx.view.router.in_the_way(path) != path:
             ctx.advise(f'this namespace has no mount at "{path}"; the first one there gets the grant')
         return Response()
@@ -248,7 +250,8 @@ async def _check_change[S: (Settings, KeySettings)](
     if not use:
         return []
     risk = f'{use}; if the new "{changed[0]}" selects another key, its ciphertexts and issuers stop working'
-    if verify and changed[0] in _KEY_SELECTORS:  # These come first in `changed`.
+    # `changed` has the order of the selectors, so its first field is one of `_KEY_SELECTORS` if any is.
+    if verify and changed[0] in _KEY_SELECTORS:
         raise InvalidRequest(f"{risk}. To rotate, link a second key. To correct the link, add verify=false")
     return [risk]
 

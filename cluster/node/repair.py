@@ -39,7 +39,7 @@ POLL_SECONDS: Final = 0.1
 STEP_SECONDS_MAX: Final = 2.0
 """How long a source waits for its next flush, and this node for the snapshot's entry."""
 CONTACT_SECONDS_MAX: Final = 2.0
-"""A member that is silent for longer has missed an announcement, and is no source."""
+"""A member not heard from for longer is no source. Each member reports to its peers once a second."""
 REFUSED_SECONDS: Final = 1.0
 """Pause after asking the sources, because none may have had a usable snapshot. This node does not campaign during an
 attempt. In the pause it may, and as the leader it can then bring the sources up to date."""
@@ -166,6 +166,8 @@ class Repair:
         index_min = msgpack.decode(body, type=int)
         deadline = self._clock() + STEP_SECONDS_MAX
         while self._driver.last_entry.index >= index_min and self._clock() < deadline:
+            # `take_for_repair` raises if this node's state is in doubt, or is not yet flushed up to `index_min`. It also
+            # raises while another member is receiving an older snapshot.
             try:
                 return msgpack.encode(self._sender.take_for_repair(index_min))
             except SnapshotTemporarilyUnavailable:

@@ -178,6 +178,7 @@ class Server:
         scope.defer(vault.store.follow_entries(pool.applied, pool.feed.reloaded))
         vault.subscribe(scope, Event.RULES_CHANGED, pool.sync_config)
         vault.subscribe(scope, Event.CLOCK_STEERED, pool.feed.publish)
+        # The node's requests in flight include those in the workers' last reports. `gather` asks for new reports.
         vault.http_rules.listeners.append(pool.in_flight)
         vault.http_rules.poll_workers = pool.gather
 
@@ -209,10 +210,13 @@ class Server:
             targets = self._join_targets()
             self.lifecycle.joining.inviters = targets if is_invited else []  # before any listener is open
             require_free_addresses(self.config, self.where)
+            # This binds the addresses, but accepts no client yet. The workers can start only after it, and they get the
+            # sockets only once `listeners.start` has opened them.
             await self.listeners.prepare()
             if self._pool is not None:
                 self._connect(self._pool)
                 await self._pool.start()
+            # `require_complete` fails the start if the `initialize` blocks of an earlier start have stopped halfway.
             await self.node.start(lambda: require_complete(self.config, self.lifecycle))
             self._renew(managed)
             self.vault.spawn(self._warnings.run())
@@ -346,9 +350,6 @@ class Server:
         self.node.provided.diagnostics = diagnostics(config)
         self.node.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
         self.node.provided.sanitized_config = sanitized(in_use(self.config, config), self.where)
-
-
-# -- parts --
 
 
 def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> PodLabels | None:

@@ -58,6 +58,7 @@ async def plan(api: Api, kind: str, values: Mapping[str, str]) -> Setup:
     folder = folder_of(values)
     method = method_at(values.get("auth_path") or default_path(kind, await types_of_methods(api)))
     app = Application(values["name"].lower(), method, kind, role_of(kind, values))
+    # `method` is a path such as "auth/approle". So far, `writes` only enables and configures it, where that is missing.
     writes, config = await method_writes(api, method, kind, values)
     is_method_enabled = f"sys/{method}" not in writes
     if is_method_enabled and (saved := await api.read(app.role_path)):
@@ -69,6 +70,7 @@ async def plan(api: Api, kind: str, values: Mapping[str, str]) -> Setup:
     # An AppRole's grant belongs to its entity, which the server creates with an alias. Any other grant belongs to the role,
     # whose path is among `writes` already.
     grant_writes = (*GRANT_WRITES, "identity/entity-alias") if kind == "approle" else (_GRANT_POLICY,)
+    # `require` sends no write. It raises a denial unless the token may write each of these paths.
     await api.require(*writes, *grant_writes)
     await _require_grants(api, app.reading(folder))
     return Setup(app, folder, config, writes | {GRANT: app.reading(folder)})
@@ -125,13 +127,15 @@ async def perform(api: Api, setup: Setup) -> list[str]:
             if path == f"{app.method}/config":
                 await _configure(api, app, body)
             else:
+                # `attempt` is a write that raises `Refused` if the server finds it invalid.
                 notes += notes_in(await api.attempt(path, body))
             if path in (f"sys/{app.method}", app.role_path):
                 created.append(path)
     except Refused, UsageError:
-        # Disabling the method would also delete the roles that others have created there meanwhile.
         if app.role_path in created:
-            await api.take_back(app.role_path)
+            await api.take_back(app.role_path)  # deletes it, if the token may
+        # Disabling the method would also delete the roles that others have created there meanwhile. So it must have none.
+        # `is_empty` returns None if the token may not list them, and the method then stays.
         if f"sys/{app.method}" in created and await api.is_empty(f"{app.method}/role/"):
             await api.take_back(f"sys/{app.method}")
         raise

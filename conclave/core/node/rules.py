@@ -75,6 +75,7 @@ class Rules:
         self._follow(self._use_settings, AREA_SETTINGS)
         self._follow(self._use_mounts, AREA_MOUNTS, AREA_NAMESPACES)
         if (root := self._node.reading_if_unsealed()) and root.engines.is_lazy:
+            # `_use_mounts` has covered only the root namespace, and one mount of each engine.
             self._load(_all_mounts(root))
             index_id = area_id(root.barrier, AREA_MOUNT_INDEX)
             scope.defer(self._node.store.overlay.subscribe(index_id, self._mount_indexed))
@@ -103,7 +104,7 @@ class Rules:
 
         def changed(_index: int, key: bytes) -> None:
             read(partial(use_key, key) if use_key else use)
-            node.publish(Event.RULES_CHANGED)
+            node.publish(Event.RULES_CHANGED)  # so that the workers get the new rules
 
         for area in areas:
             scope.defer(node.store.overlay.subscribe(area_id(keys.barrier, area), changed))
@@ -132,9 +133,11 @@ class Rules:
     def _use_settings(self, view: StateView) -> None:
         settings = Settings(view.area(AREA_SETTINGS))
         self._rate_limiter.configure(settings.quotas)
+        # `show` gives the listeners the settings of CORS, the audited headers, and the headers of the web interface.
         settings.show(self._http_rules)
 
     def _use_mounts(self, view: StateView) -> None:
+        # `view` is the root namespace, and `below` is the tree of the namespaces below it.
         router = view.router
         below = view.namespaces
         self._http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
@@ -174,8 +177,10 @@ class Rules:
         """Import what mounts need before their first requests; also on a standby, which may become the leader."""
         with contextlib.suppress(StorageError, RequestError):  # Requests report damaged records, and a node's removal.
             async for view, mount in cooperatively(mounts, at_once=16):
+                # `ON_DEMAND` is the identity engine. It is always mounted, but only requests to its own paths need it.
                 if mount.engine_key != ON_DEMAND:
                     await self._load_engine(view, mount)
+            # Until its import, an auth method has counted as one that reads client certificates.
             self._http_rules.wants_certificates = _wants_certificates(self._node.reading())
         self._node.publish(Event.RULES_CHANGED)
 

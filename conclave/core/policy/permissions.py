@@ -122,6 +122,8 @@ def merged(one: Permissions, other: Permissions) -> Permissions:
     is_plain = one.is_plain and other.is_plain
     if is_plain and not (one.event_types or other.event_types):
         return _plain(one.sources | other.sources)
+    # Of two wrapping limits, the lower one applies, for the minimum as for the maximum. `common` and `restricted_by` take the
+    # higher minimum instead, because a request must then satisfy both.
     return Permissions(
         one.capabilities | other.capabilities,
         _merge_parameters(one.allowed, other.allowed),
@@ -144,8 +146,11 @@ def common(one: Permissions, other: Permissions | None) -> Permissions:
     other = other or NOTHING
     # The capabilities that both have, and `deny` if either has it.
     capabilities = one.capabilities & other.capabilities | (one.capabilities | other.capabilities) & {"deny"}
-    if one.allowed and other.allowed and one.allowed != other.allowed:  # Their globs cannot be intersected.
+    # The allowed values may be globs, which cannot be intersected. So if both limit the parameters, and differently, these
+    # operations are not permitted at all.
+    if one.allowed and other.allowed and one.allowed != other.allowed:
         capabilities -= {"create", "read", "update", "patch"}
+    # `merged` already has the stricter form of the other fields: denied and required parameters, approvals, maximum TTL.
     return structs.replace(
         merged(one, other),
         capabilities=capabilities,

@@ -91,10 +91,11 @@ async def issue(ctx: MountContext, name: str, role: Role) -> Step:
 
     async with _lock(ctx, user.path):
         is_known_absent = await _check_absent(client_of(ctx), user)
+        # The lease is stored before the user exists. Leases and tasks with `TARGET` wait while IAM is unreachable.
         lease = await ctx.begin_lease(
             user, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target=TARGET
         )
-        # The task is due after this request's deadline, once IAM lists the effects of its calls.
+        # The task is due after this request's deadline, plus the time that IAM needs to list the effects of its calls.
         cleanup_seconds = int(seconds_left()) + RESUME_SECONDS
         await ctx.atomically(lambda step: _claim(step, user, cleanup_seconds, is_known_absent=is_known_absent))
         await _create(ctx, user, role)
@@ -110,6 +111,7 @@ async def issue(ctx: MountContext, name: str, role: Role) -> Step:
 async def revoke(ctx: MountContext, user: User) -> None:
     """Delete the user of a lease, unless another lease has claimed its name since."""
     async with _lock(ctx, user.path):
+        # `latest` reads in a new step, which fails if leadership was lost during the wait for the lock.
         claim = await latest(ctx, user.path, Claim)
         is_imported = not user.claim_id
         if claim is None and is_imported:
@@ -186,6 +188,8 @@ async def _create(ctx: MountContext, user: User, role: Role) -> None:
         "Path": role.user_path or "/",
         "PermissionsBoundary": role.permissions_boundary_arn,
     }
+    # `may_repeat` sends the call again if its response is lost. A rejection after that raises `Unavailable`, not `AwsError`,
+    # because the first attempt may have created the user.
     try:
         await client_of(ctx).iam("CreateUser", fields, may_repeat=True)
     except AwsError, NotSent:  # The call has created nothing. After any other error, the claim stays for the task.

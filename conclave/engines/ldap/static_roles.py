@@ -191,13 +191,16 @@ async def _take_over(ctx: MountContext, name: str, body: WriteStaticRole) -> Ste
     if skips_rotation:
         # Setting `counted_ns` starts the first rotation period, and makes the account complete.
         return lambda step: _create(step, name, replace(account, counted_ns=step.now_ns))
+    # If this request fails from here on, even while it searches for the entry, the event of a failed rotation is emitted.
     AccountRotation(account).emit_on_failure(ctx)
     async with engine_session(ctx) as session:
         dn = await find_dn(ctx, session, account)
+    # `is_requested` schedules the task that finishes the rotation if this request is interrupted.
     await ctx.atomically(lambda step: _create(step, name, replace(account, is_requested=True)))
     try:
         await AccountRotation(account, dn).rotate_locked(ctx)
     except RequestError:
+        # `is_unchanged` is true only if no new password can have reached the directory.
         if is_unchanged(ctx.storage, account.username):
             await ctx.atomically(lambda step: _remove(step, name))
         raise
@@ -209,6 +212,7 @@ def _credentials(ctx: Context, account: Account) -> Response:
         raise own_account_error("username or dn")
     if account.doubt:  # The directory has denied a login with the password after a rotation.
         ctx.warn(UNVERIFIED)
+    # The current period lasts from `counted_ns` to `due_ns`. `ttl` is the rest of it, and never more than a whole period.
     return Response(
         {
             "dn": account.dn,
@@ -271,6 +275,7 @@ def _create(ctx: MountContext, name: str, account: Account) -> Response:
             raise InvalidRequest(f'the role is still being created for "{interrupted.username}"; delete it first')
         forget(ctx, interrupted.username)
     ctx.storage.put(STATIC_ROLES.path(name), StaticRole(account.username))
+    # `adopt` stores the account. It keeps the unconfirmed password of an interrupted creation with the same `dn`.
     adopt(ctx, account)
     return Response()
 

@@ -3,9 +3,6 @@
 *Tidy* removes expired certificates, revocations, issuers and ACME records, each kind in one *phase* (`PHASES`). A background
 task does that in steps. Each step removes a few expired records and stores the progress with them. So every node reports the
 same status, and the next leader continues an interrupted run.
-
-An *authority* is the issuers with one subject and key, which share a CRL. Its *cutoff* is a time: its new CRLs omit the
-certificates that expired earlier (`store/crl_store.py`).
 """
 
 import asyncio
@@ -176,7 +173,8 @@ async def run_task(ctx: MountContext) -> Step:
         if run is None or run.state is not State.RUNNING:
             return Response()
         # A client may have cancelled the run and started another since the last step. The new run has scheduled the task
-        # itself, and the old run's pause must not postpone it.
+        # itself, and the old run's pause must not postpone it. So the task is scheduled only for the run of the last step.
+        # Either test below identifies that run: by a start before that step, or by the start that this task saw first.
         started_before_last_step = run.started_ns <= step.to_wall(latest.now_ns)
         is_initial_run = run.started_ns == initial_started_ns
         if started_before_last_step or is_initial_run:
@@ -235,6 +233,14 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
         return Progress.DONE
     cutoff = run.cutoff(options.revoked_safety_buffer or options.safety_buffer)
     serials = _next_revocations(ctx.storage, run, cutoff)
+    # An *authority* is the issuers with one subject and key, which share a CRL. It stores a cutoff of its own: its new CRLs
+    # omit the certificates that expired earlier (`store/crl_store.py`). For each revocation, the first matching row applies:
+    #
+    #   the authority lacks this run's cutoff       set that cutoff, and request a new CRL
+    #   the published CRL does not list it          remove it
+    #   the run still waits for the new CRL         end this step; the task tries again
+    #   it has to stay, and there is no cursor      start the walk again, in the order of expiry
+    #   it has to stay, and there is a cursor       move the cursor past it
     for serial in serials:
         revocation = REVOCATIONS.get(ctx.storage, serial)
         assert revocation is not None, "a record and its index entry change together"
@@ -252,7 +258,7 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
         elif not _gives_up_on_crl(ctx, run, revocation.authority):
             return Progress.WAITING
         elif run.skipped is None:
-            run.skipped = _BEFORE_ALL_REVOCATIONS  # Start again, in the order of expiry.
+            run.skipped = _BEFORE_ALL_REVOCATIONS
             return Progress.MORE
         else:
             run.skipped = revocation.expires_at, f"{serial:x}"

@@ -60,6 +60,7 @@ class ExportOperations(Engine):
         if kind not in _SECRET_KINDS + _PUBLIC_KINDS:
             raise InvalidRequest(f"invalid export type: {kind}")
         key = or_not_found(keyset.find(ctx, name))
+        # `checked` rejects a soft-deleted key.
         _check_kind(keyset.checked(key), kind)
         _check_format(key, kind, body.format)
         return _respond(
@@ -101,6 +102,8 @@ def _check_kind(key: Key, kind: str) -> None:
         raise InvalidRequest("encryption not supported for the key")
     if kind == "signing-key" and not key.kind.signs:
         raise InvalidRequest("signing not supported for the key")
+    # `is_symmetric` is true for every type without a generator of key pairs. That includes `EXTERNAL`, whose versions may
+    # have public keys.
     if kind == "public-key" and key.kind.is_symmetric and key.kind is not EXTERNAL:
         raise InvalidRequest(f"unknown key type {key.type} for export type public-key")
     if kind == "certificate-chain" and not key.kind.signs:

@@ -77,15 +77,24 @@ async def has_replayed(archive: Archive, head: Segment, progress: Progress, foll
     try:
         later_numbers = [number for number in head.header.claims if number > progress.claim]
         later_claims = [(await archive.require(number)).header for number in later_numbers]
+        # Without a checksum, as just after a demotion, the position cannot be compared with the archive.
         if not progress.checksum or not all(map(_follows_a_replay, later_claims)):
             return False
+        # The generation must have risen by one for each later claim. Otherwise the archive has lost claims. A position's
+        # generation is 0 if it is unknown.
         if progress.generation and head.header.generation != progress.generation + len(later_claims):
-            return False  # The archive has lost claims.
+            return False
         base_segment = await archive.require(head.header.base.segment)  # the first one that names the newest base
-        # Retention may have deleted the segment at the position, so the proofs that do not need it come first.
-        if later_claims:  # The first one directly follows the position.
+        # Any of three proofs is enough:
+        #
+        # 1. The first later claim directly follows the position: its `previous` is the checksum of that segment.
+        # 2. There is no later claim. The same primary still owns the archive, and its newest base lacks no write up to the
+        #    position.
+        # 3. The archive has the very segment that this cluster has applied last. This comes last, because retention may have
+        #    deleted that segment.
+        if later_claims:
             is_proven = later_claims[0].previous == progress.checksum
-        else:  # The same primary still owns the archive, and its newest base lacks no write up to the position.
+        else:
             is_proven = head.header.owner == followed and not lacks(base_segment.header, progress.time_ns)
         if is_proven:
             return True
@@ -117,6 +126,7 @@ async def save_diverged(
         # A forced claim does not have its owner's state. The owner's next segment has it, in a new base.
         taken_over = await archive.require(claim.header.number + 1) if claim.header.is_forced else claim
         copy = await copy_at(head if is_same_primary else taken_over)
+        # The comparison is exact only if the copy certainly has no writes of the new primary.
         is_exact = _follows_a_replay(claim.header) and not is_same_primary
     except StorageError:  # The state at the claim cannot be read, for example because retention has deleted it.
         copy = await copy_at(head)

@@ -37,6 +37,7 @@ from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerat
 def keep_credentials(live: StateView, restored: StateView, setbacks: Setbacks) -> Steps:
     """Write the newer credentials of the live state into the copy of a snapshot."""
     for namespace in all_namespaces(restored):
+        # A namespace with a seal is opened with the key that this node holds today. Without that key, it stays sealed.
         then = with_key(restored, namespace)
         if then.is_sealed:
             continue
@@ -58,14 +59,16 @@ def _keep_in_mount(live: StateView, then: StateView, mount: Mount, setbacks: Set
             name = now.namespace.path + live_mount.path + pair.name
             if pair.is_source_newer():
                 tasks = pair.tasks()
+                # The report does not count the records in `kept_keys` as differences.
                 setbacks.kept_keys.update(pair.copy(tasks))
                 for task in tasks:
                     _resume(now, then, Job(JobKind.TASK, task, mount.uuid, then.now_ns))
                 setbacks.add(Kind.KEPT_CREDENTIALS, name)
-            # The snapshot's rotation has the later time, so the report says that its credential returns. But a live account
-            # without any rotation may only have been written again. Then the times count only if the snapshot as a whole
-            # may be newer than the live state.
+            # If the snapshot's rotation is the later one, the report says that its credential returns. But a live account
+            # without any rotation (time 0) may only have been deleted and written again. The snapshot's credential then
+            # counts as newer only if the snapshot may have writes that the live state lacks (`may_be_newer`).
             elif pair.lead_ns() < 0 and (setbacks.may_be_newer or pair.rotated_ns(source, pair.offered)):
+                # The report does not list the live credentials in `superseded` as lost.
                 setbacks.superseded.add(name)
                 setbacks.add(Kind.RETURNING_CREDENTIALS, name)
         yield None
@@ -91,6 +94,8 @@ def update_copies(restored: StateView) -> Steps:
     if restored.is_sealed:
         return
     for copy in disabled_mounts(restored):
+        # Here, `copy` is a disabled copy of one mount, not the copy of the snapshot. It has that mount's accessor, but
+        # another uuid. In each pair, the restored mount is the source, and `copy` is the target.
         for mount in (each for each in restored.router.mounts if each.accessor == copy.accessor):
             yield mount
             for pair in _pairs(restored, mount, restored.mount_storage(mount.uuid), restored.mount_storage(copy.uuid)):
@@ -144,6 +149,7 @@ class _Pair:
         return schedule_in(storage, self.name).last_rotation_ns  # A root credential has the time in its schedule.
 
     def is_source_newer(self) -> bool:
+        # `values_of` returns a set, such as a record's passwords. `Rotated` in `sdk/engine/restores.py` lists the cases.
         offered = self.compared.values_of(self.offered, now_ns=0)  # At time 0, no value counts as expired.
         held = self.compared.values_of(self.held, now_ns=0)
         if offered == held:
@@ -179,4 +185,5 @@ class _Pair:
                 self.target.delete(path)
             else:
                 self.target.put(path, value)
+        # A merged record may keep settings of the target, and so still differ from the source's.
         return [self.target.directory.key_of(path) for path, value in records.items() if value == self.source.get(path)]

@@ -101,6 +101,7 @@ async def compare_folder(ctx: PageContext, here: Place) -> Response:
 
 async def _folders_in(parent: Place) -> list[Place]:
     """Return the first subfolders that the token may list."""
+    # `store.probe` is the client for calls that the page can do without. The page offers no approval for them.
     store = parent.store
     path = parent.store.path("metadata", parent.name)
     names: list[str] = []
@@ -121,6 +122,7 @@ async def _render(ctx: PageContext, here: Place, offered: list[Place], given: li
     error = ""
     for typed in wanted[: FOLDERS_MAX + 1]:  # This bounds the lookups; too many folders are an error below.
         try:
+            # `like` makes the typed path a folder, as `here` is: "prod" becomes "prod/".
             place = known.get(typed) or (await place_at(ctx, typed)).like(here)
             chosen[place.full_name] = place
         except InvalidRequest as problem:
@@ -147,6 +149,7 @@ async def _render(ctx: PageContext, here: Place, offered: list[Place], given: li
 
 async def _table(ctx: PageContext, folders: list[Place]) -> dict[str, Any]:
     """Return the template's values for one page of the comparison."""
+    # The walks note here what they leave out, such as a folder that the token may not list. The page shows it as `findings`.
     report = Report(PAGE_NAMES)
     paths_max = PAGE_SECRETS // len(folders)
 
@@ -196,6 +199,7 @@ def _deepest_common_folder(names: Sequence[str]) -> str:
 
 async def _compared(folders: list[Place], path: str) -> Compared:
     """Read one path everywhere, and drop its values."""
+    # `glance` returns as much as the token may read without an approval: the values, only the keys, or the state "unknown".
     found = await together(each.store.glance(each.name + path) for each in folders)
     states = [each.state for each in found]
     keys: Sequence[str | None] = sorted({key for each in found for key in each.data})

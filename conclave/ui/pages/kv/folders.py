@@ -48,6 +48,7 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
     list_path = store.path("metadata", folder)
     permissions = await ctx.api.permissions([list_path, *store.paths_above(folder), *store.paths_of(folder + ANY_NAME)])
     rules = await rules_below(store, folder)
+    # `rights` returns a tuple with a flag for each operation on a secret. So `any` of it tells whether one is allowed.
     may = store.rights(permissions, folder + ANY_NAME)
     after = ctx.query.get("after", "")
     try:
@@ -59,6 +60,7 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
         if store.mount.kind != "cubbyhole":
             raise
         return ctx.render("kv/no_cubbyhole.html", error=error)  # the sidebar also leads batch tokens here
+    # `listing` is None if the token may not list the folder. An empty `Listing` is true, so it is not replaced.
     entries, next_after = await _entries(store, folder, listing or _starting_points(rules, after), rules)
     secrets = [each.name for each in entries if not is_folder(each.name)]
     return ctx.render(
@@ -157,6 +159,7 @@ def _folders_on_the_way(rules: Iterable[str]) -> set[str]:
 def _entry(store: Store, permissions: Permissions, folder: str, name: str, ways: Collection[str]) -> Entry | None:
     """Return the row of a name, or None if it is hidden; `ways` are the folders that rules lead through."""
     full = folder + name
+    # For a secret, this tells whether a rule with `list` covers the secret's own path. That shows its name, without a link.
     is_listable = store.may_list(permissions, full)
     if is_folder(name):
         leads_to_rule = name in ways or "+/" in ways  # In a rule, "+" matches any folder.

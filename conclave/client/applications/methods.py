@@ -37,7 +37,8 @@ def default_path(kind: str, types: Mapping[str, str]) -> str:
     Raises:
         UsageError: several methods could be meant, such as those of two clusters.
     """
-    # The method at another CI system's own path has the same type, but cannot be meant.
+    # The keys of `CLAIMS` are the CI systems, such as "gitlab". The method at another CI system's own path has the same
+    # type, but cannot be meant.
     of_other_systems = {method_at(other) for other in CLAIMS if other != kind}
     method_type = PLATFORMS[kind].method
     paths = []
@@ -61,7 +62,7 @@ async def method_writes(
     """
     method_type = PLATFORMS[kind].method
     config = config_of(values)
-    # `mounts` is empty if the method has yet to be enabled.
+    # `mounts` has the type of the mount that the path belongs to. It is empty if the method has yet to be enabled.
     found = (await api.read(MOUNTS, path=f"{method}/"))["auth"]
     mounts = {f"auth/{name}": each["type"] for name, each in found.items()}
     if mounts and mounts != {f"{method}/": method_type}:
@@ -71,6 +72,7 @@ async def method_writes(
         return writes, {}
     if mounts and (saved := await api.read(f"{method}/config")):
         return _completion(method, kind, values, saved), saved
+    # From here on, the method has no configuration, and gets one.
     if mounts and not await api.is_empty(f"{method}/role/"):
         raise UsageError("auth_path has roles that a configuration would open to logins; choose another")
     if method_type == "kubernetes":
@@ -94,6 +96,8 @@ def _completion(method: str, kind: str, values: Mapping[str, str], saved: Mappin
         if problem := issuer_problem(saved):
             raise UsageError(f"auth_path admits no job, because {problem}; change that, or choose another")
         return {}
+    # A Kubernetes method needs no write if it has a reviewer's token. Otherwise it gets the given one. If none is given,
+    # pods' tokens must review themselves, so the audience must be `ANY`, which means no restriction.
     if can_review(saved):
         return {}
     if REVIEWER_JWT in values:

@@ -108,10 +108,13 @@ class SecondFactors:
         storage = WatchedRecords(view.mount_storage(mount.uuid))
         if login.confirm is not None:
             login.confirm(storage)
+        # An enforcement *covers* a mount if it applies to every login there. A *personal* one selects entities or groups,
+        # so only the login's entity tells whether it matches.
         may_match = any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values())
         if not may_match:
             return None
         warnings = [_UNFINISHED]
+        # This may write: it creates the entity of an unknown name, and sets the entity's external groups.
         entity_id, _, groups = issue.entity_of(view, mount.accessor, login, warnings)
         demands = _demands(view, mount, login, entity_id)
         if not demands:
@@ -146,6 +149,7 @@ class SecondFactors:
             InvalidRequest: there is no such login.
             PermissionDenied: the codes do not suffice, or the login is no longer valid.
         """
+        # This deletes the ticket. A rejection writes nothing, so the ticket then stays.
         unfinished = tickets.redeem(view, _TICKET, request_id, UnfinishedLogin)
         if unfinished is None:
             raise InvalidRequest("invalid request ID")
@@ -154,6 +158,7 @@ class SecondFactors:
             raise PermissionDenied("the auth method, role or user of this login has changed; log in again")
         accounts.check_enabled(view, mount.accessor, unfinished.login)
         self._satisfy(view, _demands(view, mount, unfinished.login, unfinished.entity_id), codes)
+        # A `ResumedLogin` does not set the entity's groups again, because a later login may have changed them.
         return mount, structs.replace(unfinished, login=issue.ResumedLogin(**structs.asdict(unfinished.login)))
 
     def _satisfy(self, view: StateView, demands: Demands, codes: Codes) -> None:
@@ -227,6 +232,7 @@ def _demands(view: StateView, mount: Mount, login: Login, own_id: str) -> Demand
     demands = dict[str, dict[Method, str]]()
     for entity_id in dict.fromkeys((own_id, *accounts.entities_of(view, mount.accessor, login))):
         entity = identities.entity(entity_id)
+        # The names of the enforcements that select this entity, one that was merged into it, or one of its groups.
         personal_enforcements = set() if entity is None else records.naming(identities.ids_of(entity))
         for name, enforcement in records.enforcements().items():
             if enforcement.covers(mount) or name in personal_enforcements:

@@ -5,21 +5,17 @@ The problem is that a secondary may have been promoted while this primary was do
 same passwords. A promoted cluster stores a *claim* in the archive, so a primary reads the archive before it acts.
 
     the cluster is              requests                   jobs    proposals
-    a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
+    a secondary                 `Works.ON_SECONDARY`       none    only local records, as soon as its demotion is proposed
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
 
 *Jobs* are all that the active node writes or sends by itself: the work of `Level.JOBS`. *Local* records describe one cluster,
 such as its seal, and are not replicated (`core/state/local_records.py`).
 
 The state machine `Standing` decides what else waits; read `core/standing.py` first. This module gives it the events, and acts
-on its state. `system/backup/archiving/` reads the archive, and reports the results here. The words:
+on its state. `system/backup/archiving/` reads the archive, and reports the results here.
 
-    check       a search of the archive for a claim, when a node becomes active and after each stall
-    stall       a time in which the event loop stood still; a timer that ticks too late reveals it
-    doubt       the state of a primary from a start or a long stall until it has read its archive
-    ordinary    an election shortly after the cluster had a leader without doubt; it raises no doubt
-    look        the first reading of the archives after a start, because the node's disk may be an old copy
-    loss        the stored finding that this cluster lacks writes, or may lack them (`core/state/loss.py`)
+A *check* is a search of the archive for a claim. It runs when a node becomes active, and after each *stall*: a time in which
+the event loop stood still. From a start or a long stall until it has read its archive, a primary is *in doubt*.
 """
 
 import asyncio
@@ -48,10 +44,11 @@ CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
 SLOW_CLAIM_SECONDS_MAX: Final = 60.0
 """The same for a primary in doubt whose archive has responded. It is only slow, and may hold a claim."""
+# An election is *ordinary* if the cluster had a leader without doubt shortly before. Such an election raises no doubt.
 ELECTION_SECONDS_MAX: Final = 0.2
 """The wait after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 TICK_SECONDS: Final = 0.25
-"""The period of the timer that reveals stalls."""
+"""The timer's period. A late tick reveals a stall."""
 STALL_SECONDS: Final = 1.0
 """A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
 RESTARTS_MAX: Final = 3
@@ -78,6 +75,8 @@ class RoleGate:
     ) -> None:
         self.allows_jobs = False
         self.standing = Standing()
+        # The *loss* is the stored finding that this cluster lacks writes, or may lack them (`core/state/loss.py`).
+        # This is the record. `standing.loss` is the state that follows from it: `STOPPED`, `RECOVERED` or None.
         self.loss = Loss()
         self._node = node
         self._check_for_claim = check_for_claim
@@ -133,13 +132,14 @@ class RoleGate:
     def _use_loss(self, loss: Loss) -> None:
         node = self._node
         standing = self.standing
-        before = self.standing.loss
-        # `Standing` also sets and clears `is_resumed` itself, so only a change of the stored value overrides it.
+        state_before = self.standing.loss
+        # `is_resumed` is an operator's declaration that no secondary was promoted (`resume`). `Standing` also sets and
+        # clears it itself, so only a change of the stored value overrides it.
         if loss.is_resumed != self.loss.is_resumed:
             standing.is_resumed = loss.is_resumed
         self.loss = loss
         standing.loss = None if node.role.is_secondary else loss.state  # A secondary gets the lost writes again.
-        if standing.loss is not before:
+        if standing.loss is not state_before:
             self._restart_jobs()
             self._enforce()
             reason = standing.loss.reason if standing.loss else ""
@@ -148,6 +148,7 @@ class RoleGate:
 
     def expect_look(self) -> None:
         """Let requests wait for the look. A node with archives calls this after its start, while it is still sealed."""
+        # The *look* is the first read of the archives after a start. The node's disk may be an old copy.
         self.standing.started()
         self._node.store.gate.restrict(is_looking=True, is_stopped=False)
 
@@ -161,6 +162,8 @@ class RoleGate:
     def _enforce(self) -> None:
         """Hold or reject requests, and allow or forbid jobs, as the standing now demands."""
         node = self._node
+        # `holding` returns a state in which a kind of work waits, or None. With `Waits.REQUESTS`, requests are held. With
+        # `Waits.SERVICE`, they are rejected, except those that show or repair the cluster.
         holding = self.standing.holding
         is_stopped = bool(holding(Waits.SERVICE))
         node.pipeline.planner.is_stopped = is_stopped
@@ -277,7 +280,7 @@ class RoleGate:
 
     @property
     def doubt(self) -> str:
-        """Why a primary calls no external system; empty if it does."""
+        """Why this primary is in doubt; empty if it is not."""
         return self.standing.doubt.reason if self.standing.doubt else ""
 
     @property
@@ -298,8 +301,10 @@ class RoleGate:
         system is *spared*: it is not revoked yet (`core/leases/spared.py`).
         """
         standing = self.standing
+        # `standing.look` is set until the look has ended.
         if standing.may_have_successor or standing.look or standing.loss is State.STOPPED:
             return math.inf
+        # A loss here is `RECOVERED`: only the leases from before `raft recover` may have lost renewals.
         return self.loss.recovered_ns if standing.loss else 0
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
@@ -307,6 +312,7 @@ class RoleGate:
         seconds = self._steady_seconds() - self._awake_seconds
         if self._ticker is not None and seconds > seconds_min:
             self._schedule_tick()
+            # `_schedule_tick` has just set `_awake_seconds` to now, the end of the stall.
             is_long = self.standing.stalled(self._awake_seconds, seconds)
             if not is_long:  # Short stalls can keep the ticks from running.
                 self._note_confirmation()
@@ -341,6 +347,8 @@ class RoleGate:
 
     async def _expire(self, limit: asyncio.Timeout) -> None:
         """End a check whose archive is silent, unreadable or far too slow."""
+        # Each check gets `CLAIM_SECONDS_MAX`. It gets more, up to `SLOW_CLAIM_SECONDS_MAX`, only while the primary is in
+        # doubt, the archive has responded, and at most `FAILED_READS_MAX` reads have failed since that first response.
         loop = asyncio.get_running_loop()
         end_seconds = loop.time() + SLOW_CLAIM_SECONDS_MAX
         await asyncio.sleep(CLAIM_SECONDS_MAX)
@@ -350,6 +358,7 @@ class RoleGate:
             await asyncio.sleep(TICK_SECONDS)
         limit.reschedule(loop.time())
 
+    # Ends the wait of writes and jobs for a check. A doubt stays.
     def _release(self) -> None:
         self.standing.holds_jobs = False
         self._restarts = 0
@@ -372,6 +381,8 @@ class RoleGate:
         node = self._node
         if ROLE_KEY not in node.store.overlay.proposed_keys(REPLICATION_DIRECTORY):
             return node.role.is_secondary
+        # Nothing is written: `writing` opens a transaction that sees the proposed entries. With `may_share`, it leaves a
+        # shared entry open for further writes.
         return read_role(node.reading(node.store.writing(may_share=True))).is_secondary
 
     def check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
@@ -392,6 +403,7 @@ class RoleGate:
             return
         local = LocalKeys(view.barrier)
         changed = [*write_set.deletes, *(key for key, _ in write_set.puts)]
+        # `changed` is empty for a write that only adds events.
         if not (changed and all(key in local for key in changed)):
             raise Unavailable(DEMOTED if is_demoted else LOOKING_FOR_CLAIM)
         transaction.events.clear()  # The event log is replicated, so this write must not add to it.

@@ -112,7 +112,7 @@ class Vault(CoreNode, Owner):
         committed_keyring: the source of the keys for cookies and audit chains. The keyring of `keys` does not suit them,
             because a rotation may have only proposed it, and it may never be committed.
         active_time_ns: the date at which this node reached `Level.ACTIVE`, for `sys/leader`; 0 below that level.
-        admitting: the number of nodes that are being admitted.
+        admitting: how many nodes are joining through this one.
     """
 
     def __init__(
@@ -202,7 +202,7 @@ class Vault(CoreNode, Owner):
         return self._audit_chains
 
     def propose_audit_checkpoints(self) -> None:
-        """Use the last chance to write them, before an operator seals this node or demotes its cluster."""
+        """Propose the due checkpoints now, before an operator seals this node or demotes its cluster."""
         if self._audit_chains is not None:
             self._audit_chains.propose_now()
 
@@ -301,9 +301,11 @@ class Vault(CoreNode, Owner):
         """Reject the waiting requests, seal, and end all work."""
         self.is_stopping = True
         try:
+            # With `is_stopping` set, these two calls reject the queued writes and the open batch of prepared writes.
             self.pacer.start_all()
             self.writes.submissions.flush()
             await asyncio.sleep(0)  # A task that is cancelled before its first step would not respond to its request.
+            # The last audit checkpoints are writes, so they must precede `_has_resigned`, which ends the levels of a leader.
             if self._audit_chains is not None:
                 await self._audit_chains.finish()
             self._has_resigned = True
@@ -383,6 +385,7 @@ class Vault(CoreNode, Owner):
 
     def hold_keys(self, scope: Scope) -> None:
         """Attach the caches to the keys. At a seal, drop everything that was decrypted with them."""
+        # The scrubber may close the gate while it checks the state after unsealing. A seal ends that check.
         scope.defer(partial(self.store.gate.set_checking, is_checking=False))
         scope.defer(self.audit_broker.close)
         scope.defer(self.role_gate.forget_role)
@@ -393,7 +396,7 @@ class Vault(CoreNode, Owner):
         self.pipeline.caches.attach(self.store.overlay, self.serving_keys().barrier)
 
     def open_state(self, scope: Scope) -> None:
-        """Drop what this node remembers of an earlier state, and what it learns of this one at the next seal or restore."""
+        """Drop what this node remembers of an earlier state. At the next seal or restore, do so for this state."""
         scope.defer(self.search_indexes.clear)
         self.forget_failed_logins(scope)
         if self._audit_chains is not None:
@@ -492,6 +495,9 @@ class Vault(CoreNode, Owner):
 
     @override
     async def confirm(self, scope: Scope) -> None:
+        # Work calls this before it calls an external system, which it may do only if no other node can have taken over.
+        # The read lease, or else a read barrier, shows that this node still leads. The scope may end during the barrier,
+        # so it is tested again.
         self.notice_stall()
         with suppress(ClusterError):
             if scope.is_open and not self.replica.has_read_lease():

@@ -1,10 +1,10 @@
 """A client of LDAP directories for engines. The ldap auth method shares its settings, TLS and escaping.
 
-    def find() -> Entry:
+    def find() -> str:
         with connected(settings) as directory:
             return directory.find_one("ou=people,dc=example", "cn", "bob")
 
-    entry = await ctx.call(find)
+    dn = await ctx.call(find)
 
 Its calls block, so they run in threads (`MountContext.call`). Rules it enforces:
 
@@ -125,6 +125,7 @@ class DirectorySettings(Struct, frozen=True):
     tls_max_version: str = "tls13"
     connect_seconds: float = CALL_SECONDS_MAX
     request_seconds: float = math.inf
+    # This module does not read it. With it, `providers/ldap/sessions.py` runs the logins one at a time.
     is_unsure: bool = False
 
     def __repr__(self) -> str:
@@ -257,6 +258,7 @@ class Directory:
             else:
                 self.password = password
                 return
+        # No password was accepted. Without a user, that is no error: the connection stays anonymous.
         if user:
             assert last_rejection is not None, "a user has a password, which was tried"
             raise DirectoryRejection(f"failed to bind as {user}: {last_rejection}", last_rejection.code, is_login=True)
@@ -311,6 +313,7 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
     """
     deadline = time.monotonic() + seconds_left()
     failures: dict[str, Unavailable] = {}
+    # `in_turn` gives each address a share of the time. Of several addresses, those that used up their share come again last.
     for url, seconds in in_turn(settings.urls):
         with ExitStack() as stack:
             try:

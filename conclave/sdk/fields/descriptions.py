@@ -44,9 +44,6 @@ class Field(Struct, frozen=True):
         is_duration_text: whether it takes a duration such as "1h", although `is_seconds` is False.
         sent_kinds: `kind` and `item_kind` as clients send the field, if they differ from the declared type. The kind may also
             be "duration".
-        is_confidential: whether its value is a secret; None if the declaration does not say.
-
-    Marks set the attributes from `is_confidential` to `group`. To learn what one means, search `marks.py` for its name.
     """
 
     name: str
@@ -61,20 +58,36 @@ class Field(Struct, frozen=True):
     is_data: bool = False
     common_place: int = 0
     is_kept: bool = False
+    # Marks set the attributes from here to `group`. Each comment names its mark in `marks.py`.
+    # `confidential`, `NOT_SECRET`: whether its value is a secret; None if the declaration does not say.
     is_confidential: bool | None = None
+    # `confidential`: the field of a read's response that is empty or false while this secret is not set.
     set_if: str = ""
+    # `redacted_in_reads`: the placeholder for its secret parts in reads; "" if reads omit them; None without the mark.
     redaction: str | None = None
+    # `read_as`: its name in reads, if that differs.
     read_name: str = ""
+    # `read_with`: the items that reads add to the list, and that a form does not write.
     added_items: tuple[str, ...] = ()
+    # `read_as_map`: converts the map that reads return into the value of a write.
     written_form: Callable[[Any], Any] | None = None
+    # `MULTILINE`: text with line breaks.
     is_multiline: bool = False
+    # `HIDDEN`, `older_name_of`: forms leave it out.
     is_hidden: bool = False
+    # `REQUESTED`: a boolean option of a read that pages set, to get the complete response.
     is_requested: bool = False
+    # `COMMA_SEPARATED`: a string that is a list of names.
     is_comma_separated: bool = False
+    # `refers_to`, `POLICY_NAMES` and others: the objects that it names, which forms offer.
     refers_to: Reference | None = None
+    # `one_of`: the values that forms offer. Unlike with `choices`, the handler checks the value.
     offered: tuple[str, ...] = ()
+    # `reset_by`: what a form sends for an emptied input, because an empty value would change nothing.
     reset_value: str | int | None = None
+    # `kept_while`: a form keeps the stored secret only while these fields are unchanged; None without the mark.
     kept_while: tuple[str, ...] | None = None
+    # `group`: the title under which forms fold it away.
     group: str = ""
     is_text_map: bool = False
     declared_by: str = ""

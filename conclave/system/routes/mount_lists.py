@@ -60,6 +60,7 @@ class VisibleMounts(Page):
 class MountListOperations:
     """The lists of mounts."""
 
+    # The web interface does not offer the paths that start like these (`Engine.unlisted`).
     unlisted = ("auth", "internal/", "mounts")
 
     @operation("mounts", read=Page, works=Works.IN_NAMESPACES)
@@ -84,6 +85,7 @@ class MountListOperations:
 
         def steps(shown: dict[str, Any], folder: str) -> Iterator[None]:
             for mount in _candidates(router, acl, folder, folder + body.after):
+                # The ACL *reaches* a mount if it permits anything at or below the mount's path.
                 if acl is not None and acl.reaches(mount.path):
                     shown[mount.table_path] = described_for_clients(ctx, mount)
                 elif mount.is_public:

@@ -82,11 +82,14 @@ async def find_setbacks(
     advice = [ADVICE] if copy and sentences is CERTAIN else []
     setbacks = Setbacks(sentences, advice)
     _note_archives(live, setbacks, are_dropped=copy is None)
+    # A restore keeps revoked batch tokens revoked, and keeps the newer credentials. A failback keeps neither, nor does a
+    # snapshot with other keys. `restored` is None exactly if `copy` is.
     if copy is None or restored is None or is_failback:
         _note_lost_rotations(live, restored, setbacks)
     else:
         with no_space(), contextlib.suppress(Corrupt):  # A damaged record is named below.
-            keep_in_restore(live, restored)  # Revoked batch tokens stay revoked.
+            keep_in_restore(live, restored)
+        # The wording also tells the case. With `CONTINUED`, the snapshot has every write of the live state.
         if sentences is not CONTINUED:
             _note_newer_snapshot(node, live, copy, setbacks)
             await _keep_credentials(node, live, copy, setbacks)
@@ -120,6 +123,7 @@ def _note_archives(live: StateView, setbacks: Setbacks, *, are_dropped: bool) ->
 def _note_lost_rotations(live: StateView, restored: StateView | None, setbacks: Setbacks) -> None:
     """Name the rotations to repeat. They are lost in a failback, and with a snapshot that has other keys."""
     with no_space(), contextlib.suppress(Corrupt):  # The comparison of records names a damaged one.
+        # `term_min` is the lowest key term whose batch tokens are not revoked; 0 if none were ever revoked.
         if term_min(live) > (term_min(restored) if restored else 0):
             setbacks.add(Kind.BATCH_TOKENS, "operator rotate -revoke-batch-tokens")
     if _fully_rotated_ns(live) > (_fully_rotated_ns(restored) if restored else 0):
@@ -165,6 +169,7 @@ def _share_history(one: StateView, other: StateView, until_ns: int) -> bool:
     """
 
     def marks(view: StateView) -> object:
+        # A take-over gives up the archived writes until `abandoned_ns`.
         abandoned = {name: it.abandoned_ns for name, it in read_archives(view).items()}
         breaks = {(start_ns, end_ns) for start_ns, end_ns in read_breaks(view).items() if start_ns < until_ns}
         return last_restore(view).time_ns, abandoned, breaks
@@ -180,6 +185,7 @@ def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setba
     """Report the client's own token if it is valid now, but would not be after the restore."""
     now = Tokens(live).lookup(token)
     then = Tokens(restored).find_unchecked(token)
+    # `valid_until_ns` also considers the token's ancestors. `ignores_steps` leaves out the recorded jumps of the wall clock.
     if now and not (then and live.now_ns < Tokens(restored).valid_until_ns(then, ignores_steps=True)):
         setbacks.add(Kind.OWN_TOKEN, now.display_name)
     yield None
@@ -235,6 +241,7 @@ class _Survey:
     def steps(self) -> Steps:
         live = self._live
         restored = self._restored
+        # `with_key` opens a namespace of the copy with the key that this node holds now, even if it was sealed back then.
         if restored is not None:
             yield from self._tolerating("sys/audit/", compare_devices(live, restored, self._setbacks))
             for namespace in all_namespaces(restored):
@@ -262,6 +269,7 @@ class _Survey:
         then = self._restored.namespaces.get(namespace.id)
         if not (then and then.seal):
             return False
+        # True if the snapshot's seal is a predecessor of the live one.
         return succeeds(namespace.seal, then.seal)
 
     def _tokens(self, restored: StateView) -> Iterator[None]:
@@ -276,6 +284,7 @@ class _Survey:
             self._setbacks.add(Kind.BATCH_TOKENS, f"delete auth/token/{BATCH_KEYS}")
         # A token with equal records in both states is usually skipped. But the children of a revoked token, and the tokens
         # of a revoked prefix, are deleted only later. While such a deletion is pending, every token must be examined.
+        # `ending/` lists the tokens that wait for it, and `REVOKED_PREFIXES` the prefixes, here or in a namespace above.
         lineage = filter(None, map(live.of, (*live.namespace.ancestors, live.namespace.id)))
         is_clearing = any(
             each.area(AREA_TOKENS).exists(mark) for each in lineage for mark in ("ending/", REVOKED_PREFIXES)
@@ -290,8 +299,9 @@ class _Survey:
                     continue  # It is not the record of a token.
                 old = then.get(name, TokenRecord)
                 new = now.get(name, TokenRecord)
-                is_kept = new and restored.now_ns < Tokens(live).valid_until_ns(new, ignores_steps=True)
-                if old and not is_kept and not Tokens(restored).is_beyond_revival(old):
+                is_valid_now = new and restored.now_ns < Tokens(live).valid_until_ns(new, ignores_steps=True)
+                # A token is beyond revival if it is invalid in the copy, too, whatever the jumps of the wall clock.
+                if old and not is_valid_now and not Tokens(restored).is_beyond_revival(old):
                     self._setbacks.add(Kind.REVOKED_TOKENS, old.accessor)
             yield None
 
@@ -299,6 +309,7 @@ class _Survey:
         """Drop the live leases of secrets that the snapshot lacks, and name those whose renewal it lacks."""
         now = leases_of(view)
         then = leases_of(with_key(self._restored, view.namespace)) if self._restored else None
+        # The leases of tokens lie below `auth/`.
         for lease_id in paths_below(view.area(AREA_LEASES), skipped="auth/"):
             lease = now.lookup(lease_id)
             old = then.lookup(lease_id) if then else None
@@ -339,6 +350,7 @@ class _Survey:
         pending = self._live.area(AREA_PENDING_LEASES)
         jobs = Jobs(self._live)
         running = (pending.get(name, LeaseRecord) for name in paths_below(pending))
+        # The lease of a failed request is in the job that rolls it back. The `FAILING` directories only point to other jobs.
         planned = (jobs.at(path) for path in paths_below(self._live.area(AREA_JOBS), skipped=FAILING))
         failed = (pending_in(job) if job and job.kind is JobKind.PENDING else None for job in planned)
         for lease in chain(running, failed):
@@ -348,6 +360,7 @@ class _Survey:
                     yield from self._drop(opened(owner, lease))
             yield None
 
+    # Whether the snapshot has this pending lease as an ordinary one.
     def _comes_back(self, lease: LeaseRecord) -> bool:
         owner = self._restored and self._restored.view_of_id(lease.id)
         return owner is not None and owner.area(AREA_LEASES).exists(lease.id)

@@ -101,6 +101,7 @@ class HealthOperations:
         read=HealthParameters,
         authenticated=False,
         while_sealed=True,
+        # It is never rejected for overload. A request whose header names a namespace is rejected.
         works=Works.UNDER_OVERLOAD | Works.REJECTING_HEADER,
     )
     def health(self, ctx: Context, body: HealthParameters) -> Response:
@@ -145,10 +146,17 @@ class HealthOperations:
         unhealthy = {each.method for each in lifecycle.vault.jobs.resources(ProviderHealth) if not each.is_healthy}
         if unhealthy:
             data["unhealthy_login_providers"] = sorted(unhealthy)
+        # `redacted` hides the fields that the listener's `redact_…` options select, unless the client has a valid token.
         return Response(redacted(data, ctx.request, lifecycle.vault), is_bare=True, status=status)
 
     def _judged(self, condition: str, query: Mapping[str, str]) -> str:
         """Return the key of `_CODES` for a condition."""
+        # The key is the condition itself, with these exceptions. The first that applies counts.
+        #
+        #   condition         liveness probe    if                                 key
+        #   unhealthy         yes               it has none of `_OWN_FAULTS`       as for an active node or a standby
+        #   active, standby   no                the cluster is stopped             unhealthy
+        #   active, standby   either            the cluster is a secondary         secondary
         vault = self.lifecycle.vault
         if condition == "unhealthy" and _is_liveness_probe(query):
             has_own_fault = any(vault.health.message(check) for check in _OWN_FAULTS)
@@ -176,6 +184,7 @@ class HealthOperations:
         read=True,
         authenticated=False,
         is_local=True,
+        # The namespace header is ignored, because commands such as `status` read this path from any namespace.
         works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.UNDER_OVERLOAD | Works.IGNORING_HEADER,
     )
     def leader(self, ctx: Context) -> Response:

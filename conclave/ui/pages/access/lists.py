@@ -51,6 +51,7 @@ class Row(NamedTuple):
 async def list_people(ctx: PageContext) -> Response:
     wanted = clean_value(ctx.query.get("find", ""))
     after = ctx.query.get("after", "")
+    # `PERSON` is the path that shows one person's access, in the API and as a page.
     permissions = await ctx.api.permissions([PERSON])
     if permissions.allows(PERSON, "read") and not await identities.list_address(ctx, ENTITY):
         # The token may not list entities, but it may look up one person.
@@ -65,8 +66,10 @@ async def list_people(ctx: PageContext) -> Response:
         ENTITY,
         [row for row in shown if row.path not in with_entities],
         next_after,
+        # A link to the access of the name in the search, because some people are listed only after their first login.
         typed_address=answers.person_address(ctx, permissions, wanted),
         new_users=await _new_user_links(ctx),
+        # The methods whose users may be missing, because `users.search` reads a limited number of methods and names.
         incomplete=[Link(mount.path, ctx.url(users.folder_of(mount))) for mount in listed.incomplete],
     )
 
@@ -107,7 +110,7 @@ def _with_users(entities: list[Row], found: list[User], after: str) -> list[Row]
 def _place_of(key: str) -> tuple[str, str]:
     """Return the name and the id in a sort key, which compare in the API's order.
 
-    The key is only a name if the token may list only names, or if there are very many entities.
+    A key has no id if the token may list only names, or if there are very many entities.
     """
     parts = _SORT_KEY.fullmatch(key)
     return (parts[1].casefold(), parts[2]) if parts else (key.casefold(), "")
@@ -156,6 +159,8 @@ async def _render(ctx: PageContext, kind: Kind, rows: list[Row], next_after: str
     )
 
 
+# A row's link is empty if the token may not read its record. A user or an entity links to the page `PERSON` if the token
+# may open that. Any other row links to its own record.
 def _address(ctx: PageContext, permissions: Permissions, row: Row) -> str:
     if row.user and permissions.allows(row.path, "read"):
         return answers.person_address(ctx, permissions, row.path) or ctx.url(row.path)

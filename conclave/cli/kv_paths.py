@@ -89,7 +89,12 @@ def resolve(
     other = None if mount else _as_in_policy(literal, is_tree=is_tree)
     if other is None:
         return literal
-    # Each is None if the token cannot find out.
+    # Each is None if the token cannot find out, or has a use limit.
+    #
+    #   has_literal     has_other       result
+    #   False or None   True            `other`, with a note; a change stops
+    #   True            False           `literal`
+    #   any other pair                  `literal`, with a warning
     has_literal = _exists(client, literal, is_tree=is_tree)
     has_other = _exists(client, other, is_tree=is_tree)
     if has_other and not has_literal:
@@ -169,6 +174,7 @@ def _locate(client: Client, named: str, mount: str, warn: Callable[[str], None],
     """Query the server for the mount, and take the key literally. `named` is the cleaned argument, `mount` the flag."""
     mount = _clean(mount)
     path = mount or named
+    # The server names the mount of `path`. With -mount, `path` must be just that mount, so `rest` below must be empty.
     about = _mount_description(client, path, with_uses=with_uses)
     mount_path = mount_in(path, str(about.get("path") or "")).strip("/")
     if not mount_path:  # The server has not named the mount.
@@ -233,7 +239,7 @@ def _as_in_policy(literal: KvPath, *, is_tree: bool = False) -> KvPath | None:
 
 def _exists(client: Client, place: KvPath, *, is_tree: bool = False) -> bool | None:
     """Tell whether there is a secret, or with `is_tree` a folder; None if the token cannot find out, or has a use limit."""
-    if place.has_unlimited_uses is False:
+    if place.has_unlimited_uses is False:  # The requests would spend its uses. With None, they are sent.
         return None
     with closing(Remote(client.settings._replace(show="", wrap_ttl=""), is_read_only=True)) as remote:
         with suppress(Refused):

@@ -48,6 +48,7 @@ def end_with_object(view: StateView, mount: Mount, name: str) -> None:
     grants = Grants(view)
     grant = grants.get(name)
     if grant and grants.keeps_approval(grant):
+        # The grant ends. Its approval is kept out of force, in case the object is recovered from an older snapshot.
         grants.set_aside(grant, mount)
     else:
         end_grant(view, name)
@@ -134,6 +135,7 @@ def _holds_grants(view: StateView, entity: Entity) -> bool:
     """Tell whether an entity or one of its groups has a grant, in either stored form."""
     identities = Identities.of(view)
     grants = Grants(view)
+    # `ids_of` has the ids of its groups, too. A former grant is among its policies, with a name that fits `GRANT_POLICY`.
     has_records = any(map(grants.names_of, identities.ids_of(entity)))
     return has_records or any(map(GRANT_POLICY.fullmatch, identities.rights(entity.id).policies))
 
@@ -141,6 +143,8 @@ def _holds_grants(view: StateView, entity: Entity) -> bool:
 def end_role(view: StateView, mount: Mount, name: str) -> None:
     """End the grants whose subject is a deleted role of an auth method."""
     grants = Grants(view)
+    # The order matters: `retire_role` changes the id that `role_id` returns for this name, so that a later role with the
+    # name is another subject.
     end_subject(view, Subject(SubjectKind.ROLE, grants.role_id(mount.uuid, name), mount.uuid, name))
     grants.retire_role(mount.uuid, name)
 

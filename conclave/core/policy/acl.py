@@ -8,21 +8,14 @@ A request arrives as a `Target`: its path in the normal spelling, and the other 
 4. Each of these rules must permit the request: see `_Request`.
 
 A *grant* is a record that gives somebody one level of access, such as `read`, at one path. Grants take no part in these
-steps. `grants.py` says where they stand in for the rule of step 2, and where they add an approval.
+steps, which use the *written* rules of policies. `grants.py` says where grants stand in for the rule of step 2, and where
+they add an approval.
 
-The policy `root` skips all steps. A few routes, such as search, need no rule (`is_granted`).
+The policy `root` skips all steps. A few routes, such as search, need no rule (`is_granted`, which is unrelated to grants).
 
 The docstrings of this package state the principles of a decision in bold, each with an example. In an example, one token has
 all policies that are named so far, and `tests/core/policy/test_examples.py` sends its requests. "With approval" is a control
 group for all operations: a request waits until other people have approved it.
-
-A *written* rule is one of a policy, unlike the rules of a grant. A rule has a *zero expiration* if its `expiration` is 0 or
-before 1970; see `ZERO_TIME_NS` in `rules.py`. That may mean "never" or "long ago", so such a rule restricts but grants
-nothing.
-
-A *guard* is a rule that restricts: it denies, demands an approval, or has a condition on parameters or wrapping. An *included
-write* is one that a request causes at another route: kv's `rotate/a` writes `data/a`. The *whole* path of a request starts at
-the token's namespace, as the paths of its rules do.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -59,13 +52,17 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     """The permissions of a token. All tokens with the same policies and entity share them."""
 
     rules: RuleSet  # the written ones
+    # A rule has a *zero expiration* if its `expiration` is 0 or before 1970 (`ZERO_TIME_NS` in `rules.py`). That may mean
+    # "never" or "long ago", so such a rule restricts but grants nothing. `rules` includes these rules.
     ordinary_rules: RuleSet | None  # those without a zero expiration; None if no rule has one
     is_root: bool
     since_ns: int  # the last expiry of a rule or policy
     expires_ns: int  # the next one; 0: none
     ahead_ns: int | None  # the cluster's time minus the wall clock at `compile`; None if there is no expiry
-    grants: GrantRules | None = None
-    prefix: str = ""  # see `below`
+    grants: GrantRules | None = None  # None if the token holds no grant
+    # The path from the token's namespace to that of the request; see `below`. The *whole* path of a request includes this
+    # prefix, and so starts at the token's namespace, as the paths of its rules do.
+    prefix: str = ""
 
     @classmethod
     def compile(
@@ -149,6 +146,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         if operation in _LISTINGS:
             path = as_target(path).of(operation)
         request = _Request(operation, parameters, exists, wrap_ttl_seconds, is_granted, is_approved)
+        # Grants are judged for one exact operation. Without grants, the lookup that tells CREATE from UPDATE can wait.
         own = self._deciding(path) if self.grants is None else self.rule_for(path, request.exact_operation())
         if own is None:
             return NOTHING if is_granted else None
@@ -163,12 +161,15 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     ) -> bool:
         """Steps 3 and 4 for a request that other routes serve, too. `own` is the deciding rule at its own route."""
         exact = request.exact_operation()
+        # A *guard* is a rule that restricts: it denies, demands an approval, or has a condition on parameters or wrapping.
+        # Each comes with `at`, the other route at which it was found.
         guards = self.guards(path, exact) if self._may_be_guarded(path, exact, needs_sudo=sudo_needed) else []
         if sudo_needed and any(at.needs_sudo and "sudo" not in rule.permissions.capabilities for at, rule in guards):
             return False
         in_rule: Collection[str] = ()
         # A rule for `identity/group/name/*` may deny the parameter "name". That keeps the name out of the body, but must not
         # reject the name in the path. So `in_rule` has the placeholders that the rule's own path includes.
+        # `own.denied` is the rule's `denied_parameters`. If grants alone give the operation, no placeholder is exempt.
         if own.denied and not self.is_added(path, exact):
             in_rule = self._whole(path).reached_by(self.covering(path)[0].path)
         verdicts = (request.is_permitted_by(rule.permissions, at.reached_by(rule.path), at) for at, rule in guards)
@@ -262,16 +263,22 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         """Yield the other routes with their rules, for a token with grants; `is_added`: grants alone give the operation."""
         for route in whole.others() if whole.others else ():
             there = route.of(operation)
+            # An *included write* is one that a request causes at another route: kv's `rotate/a` writes `data/a`.
             is_included_write = route.operation is not None
-            # Here the included write must itself be permitted, by a written rule or by a grant. For example, a grant permits
-            # kv's `rotate/a` only where `data/a` may be written, so that a more specific rule at `data/a` limits it.
-            # `there` is a whole path already, so the prefix must not be added again.
+            # The included write must itself be permitted, by a written rule or by a grant, in two cases:
+            # * The route demands that of every token (`needs_grant`).
+            # * Grants alone give the operation. So a grant permits `rotate/a` only where `data/a` may be written, and a more
+            #   specific rule at `data/a` limits it.
             if route.needs_grant or (is_added and is_included_write):
+                # `there` is a whole path already, so the prefix must not be added again.
                 rule = structs.replace(self, prefix="").rule_for(there, route.operation or operation)
+                # The written rule gives only its path; `rule` judges the write. Without a `rule`, `NOTHING` denies it.
                 covering = next(iter(self.rules.covering(there)), _NO_RULE)
                 yield route, structs.replace(covering, permissions=rule or NOTHING)
             if is_added:
+                # Every written guard at the route holds for what grants add, however wide its path is.
                 yield from ((route, guard) for guard in grants.guards_at(there))
+            # A grant's approval binds its holder, even if a written rule gives the operation.
             if approval := grants.approval_at(there):
                 yield route, approval
 
@@ -297,6 +304,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         found = self.rules.deciding(whole)
         if found is None or self.ordinary_rules is None:
             return found
+        # `common` permits only what both rules permit, and nothing if `ordinary` is None.
         return found if (ordinary := self.ordinary_rules.deciding(whole)) is found else common(found, ordinary)
 
     def _whole(self, path: str | Target) -> Target:
@@ -315,6 +323,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return sorted(found) or ["deny"]
 
     def _granted(self, path: str | Target) -> frozenset[str]:
+        # The capabilities of the deciding written rule, and those that grants add. The module's `_granted` drops a `deny`.
         return _granted(self._deciding(path)) | _granted(self.effect(path).added)
 
     @property
@@ -343,6 +352,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return found
 
     def _shown(self, rule_path: str) -> list[str]:
+        # With zero expirations or grants, one rule does not tell the result. So its path is judged like that of a request.
         if self.ordinary_rules is not None or self.grants is not None:
             return structs.replace(self, prefix="").capabilities(rule_path)
         return sorted(_granted(self.rules.by_path[rule_path])) or ["deny"]
@@ -350,6 +360,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     def reaches(self, folder: str) -> bool:
         """Whether anything is permitted at or below a folder ("secret/")."""
         sets = filter(None, (self.rules, self.ordinary_rules))
+        # As in `_deciding`, the written rules must permit something both with and without those with a zero expiration.
         if self.is_root or all(each.index.reaches(self.prefix + folder) for each in sets):
             return True
         return self.grants is not None and self.grants.reaches(self.prefix + folder)

@@ -168,7 +168,8 @@ def unpack_rules(packed: bytes) -> tuple[Rule, ...]:
 
 def plain_document(text: str) -> str:
     """Return a document as plain text, after checking that it is short enough to parse."""
-    if len(text) <= POLICY_CHARACTERS_MAX * 3 // 2:  # base64 is a third longer
+    # Base64 adds a third. So a text beyond this bound would be too long even after decoding, and is rejected undecoded.
+    if len(text) <= POLICY_CHARACTERS_MAX * 3 // 2:
         text = decode_text(text)
     if len(text) > POLICY_CHARACTERS_MAX:
         raise InvalidRequest(f"a policy has at most {POLICY_BYTES_MAX} bytes; {_SPLIT}")
@@ -234,6 +235,8 @@ def _check_path(path: str, block: hcl.Item) -> None:
 
 def _as_written(path: str, items: Sequence[hcl.Item], line: int) -> Rule:
     """Read each key of a rule by itself, except `control_group`. `parse_rule` applies the rules between the keys."""
+    # `_one_of_each` returns a set that equal rules share, to save memory. A union would create a new set, so the case
+    # "capabilities" forms one only if the rule has some already.
     capabilities: frozenset[str] = _one_of_each(())
     allowed: dict[str, list[Scalar]] | None = None
     denied: dict[str, list[Scalar]] | None = None
@@ -297,6 +300,7 @@ def _control_group(path: str, items: Sequence[hcl.Item], *, is_denied: bool) -> 
         if is_denied:  # Vault ignores an invalid control group in a `deny` rule, and no request can reach that group.
             return NO_FACTORS
         problem = f"control_group on line {error.line}: {error.problem}"
+        # `_reject` reports the line of its item, so this copy of the block has the line of the error.
         _reject(path, hcl.Item(blocks[0].key, blocks[0].labels, blocks[0].value, error.line), problem)
 
 
@@ -396,6 +400,8 @@ def _seconds(path: str, item: hcl.Item) -> int:
 
 def _point_in_time(path: str, item: hcl.Item) -> int:
     try:
+        # An `expires_ns` of 0 means that the rule has no `expiration`. So 0 and times before 1970 become `ZERO_TIME_NS`, with
+        # which a rule keeps restricting, but grants nothing.
         return max(ZERO_TIME_NS, parse_time_ns(_text(item.value)))
     except ValueError as error:
         _reject(path, item, f'path "{path}": invalid expiration time: {error}')

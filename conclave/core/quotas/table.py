@@ -65,6 +65,7 @@ class QuotaTable[Q: Scoped]:
         while cursor:
             more, cursor = self.storage.directory.list_piece(cursor=cursor, limit=_PIECE_NAMES)
             names += more
+        # A name with a slash at its end is the directory `index/`.
         found = (self.storage.get(name, self._kind) for name in names if not name.endswith("/"))
         return sorted(filter(None, found), key=lambda quota: quota.name)
 
@@ -80,6 +81,7 @@ class QuotaTable[Q: Scoped]:
     def below(self, start: str) -> list[Q]:
         """Return the quotas of a mount or a namespace, by its path."""
         found = self._indexed_below(_directory_of(start)) if self.is_indexed else self.all()
+        # A directory of the index can have further quotas, because `_directory_of` cuts long paths.
         return [quota for quota in found if quota.path.startswith(start)]
 
     def _indexed_below(self, directory: str) -> Iterator[Q]:
@@ -118,6 +120,8 @@ class QuotaTable[Q: Scoped]:
         self._put(quota)
 
     def _create_index(self) -> None:
+        # This record comes first, because `_index` does nothing without it. Unlike `put`, the loop accepts quotas with
+        # the same scope: the index keeps the copy of the last one by name.
         self.storage.put(_LENGTHS, _Lengths())
         for quota in self.all():
             self._index(quota, _ADDED)
@@ -175,4 +179,5 @@ def _directory_of(path: str) -> str:
 
 def _path_of(scope: Scope) -> str:
     path, role = scope
+    # The length tells where the path ends, so that ("a/", "b") and ("a/b", "") get different hashes.
     return _directory_of(path) + sha256(f"{len(path)}:{path}{role}".encode()).hexdigest()

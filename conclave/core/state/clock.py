@@ -12,23 +12,7 @@ would end permanently and on all nodes. Therefore:
 
 Only another cluster's state can bring an earlier time, together with all lifetimes (`Stage.REWIND`).
 
-`ClusterClock` keeps the time on one node. The functions before it keep the records that relate that time to the wall clock:
-
-* The *offset*, `ahead_ns`, is the cluster's time minus the wall clock. An operator *accepts* the present offset with a
-  *reset*, a write to `sys/clock/reset`.
-* A *step* here is a recorded jump forward of the wall clock. If all nodes are paused for an hour, the offset falls by an
-  hour, and a step of an hour is recorded. Earlier tokens are then rejected an hour sooner. But the clocks may just be wrong,
-  so nothing is revoked for a step until an operator accepts that, too.
-* A *gap* is a long period without entries. It may come from clocks that were ahead at a start, so `cautious_wall_ns` leaves
-  it out for `GAP_WAIT_NS`.
-
-A step is *unconfirmed* until the next reset, and a *correction*, which sets the wall clocks back, removes it. A step is
-*unaccepted* until a reset with `revokes`, and revokes no lease until then. A reset without `revokes` only confirms it.
-
-A DR secondary holds lifetimes that began on its primary, so it needs the primary's steps (`align_steps`). It cannot tell
-whether the primary's unconfirmed steps were pauses or wrong clocks. So it stores a list of steps for each case, until an
-operator decides (`decide_pause`). Tokens are rejected by `_Offset.steps`, and leases are revoked by `_Offset.lenient_steps`.
-
+`ClusterClock` keeps the time on one node. The functions before it keep the records that relate that time to the wall clock.
 `system/lifecycle/clocks/timekeeper.py` steers the `ClusterClock`. See docs/internals/adr/0037-clocks.md.
 """
 
@@ -51,6 +35,7 @@ from conclave.cluster.clock_steps import (
 from conclave.cluster.clocks import TOLERANCE_NS, Progress, Sample
 from conclave.core.state.view import AREA_CLUSTER, StateView
 
+# To *slew* is to remove a small difference gradually, by letting the time run slightly faster or slower.
 SLEW_DIVISOR: Final = 10
 """An adjustment takes ten times as long as the difference."""
 SLEWED_NS_MAX: Final = 60 * 10**9
@@ -59,11 +44,15 @@ MARK_NS: Final = 10 * 10**9
 """After this time without entries, the active node writes one that has only its time."""
 UNMARKED_NS_MAX: Final = MARK_NS + 2 * 10**9
 """How far the time may have got beyond the last entry before all nodes stopped."""
+# The *offset*, `ahead_ns`, is the cluster's time minus the wall clock. An operator *accepts* the present offset with a
+# *reset*, a write to `sys/clock/reset`.
 ACCEPTED: Final = "clock-accepted"
 """The offset when an operator last declared the wall clocks right. A restore keeps it, like the cluster's time."""
 NOTIFIED: Final = "clock-notified"
 """The offset when the engines' clock tasks, which repair stored dates, were last scheduled (`background/clock_tasks.py`)."""
 RESTORED: Final = "restored"
+# A *gap* is a long period without entries. It may come from clocks that were ahead at a start, so `cautious_wall_ns` leaves
+# it out for `GAP_WAIT_NS`.
 GAPS: Final = "clock-gaps"
 """Recent periods without entries. Each was a stop of the cluster, or a start with clocks that were ahead."""
 GAP_NS_MIN: Final = 300 * 10**9
@@ -78,6 +67,18 @@ UNDECIDED: Final = (
 )
 
 
+# A *step* here is a recorded jump forward of the wall clock. If all nodes are paused for an hour, the offset falls by an
+# hour, and a step of an hour is recorded. Earlier tokens are then rejected an hour sooner. But the clocks may just be wrong,
+# so nothing is revoked for a step until an operator accepts that, too.
+#
+# A step is *unconfirmed* until the next reset, and a *correction*, which sets the wall clocks back, removes it. A step is
+# *unaccepted* until a reset with `revokes`, and revokes no lease until then. After that pause, the record `ACCEPTED` has:
+#
+#                               ahead_ns   steps     unconfirmed_ns   unaccepted_ns
+#   at first                    0          one, 1h   1h               1h
+#   after a correction          0          none      0                0
+#   or after a reset            -1h        one, 1h   0                1h
+#   or a reset with `revokes`   -1h        one, 1h   0                0
 class _Offset(Struct, array_like=True, frozen=True):
     """The cluster's time minus the wall clock. New fields go last, with defaults."""
 
@@ -87,6 +88,9 @@ class _Offset(Struct, array_like=True, frozen=True):
     unconfirmed_ns: int = 0  # the total length of the unconfirmed steps, which are the newest ones
     unaccepted_ns: int = 0  # the same for the unaccepted steps
     knows_steps: bool = False  # False if the record is from a release that records no steps
+    # A DR secondary holds lifetimes that began on its primary, so it needs the primary's steps (`align_steps`). It cannot
+    # tell whether the primary's unconfirmed steps were pauses or wrong clocks. So it stores a list of steps for each case,
+    # until an operator decides (`decide_pause`). Tokens are rejected by `steps`, and leases are revoked by `lenient_steps`.
     received_ns: int = 0  # lifetimes that began before this time come from a primary; 0 without `if_paused`
     if_paused: Steps = ()  # replaces the steps up to `received_ns`, if that primary's unconfirmed steps were pauses
 
@@ -106,6 +110,7 @@ class _Offset(Struct, array_like=True, frozen=True):
         if not self.if_paused:
             return self.steps
         later = tuple((at_ns, length_ns) for at_ns, length_ns in self.steps if at_ns > self.received_ns)
+        # If the totals differ, as after a correction, `resized` cuts the newest of `if_paused`, or adds a step to it.
         change_ns = _total_ns(self.steps) - _total_ns(self.if_paused + later)
         return resized(self.if_paused, change_ns, self.received_ns) + later
 
@@ -175,6 +180,7 @@ def accepted_steps(view: StateView) -> Steps:
     if not steps_of(view) or shift_ns(view) > SLEWED_NS_MAX:
         return ()
     offset = _accepted(view)
+    # The unaccepted steps are the newest ones, and `shortened` cuts from that end.
     return shortened(offset.lenient_steps, offset.unaccepted_ns)
 
 
@@ -186,6 +192,7 @@ def undecided_ns(view: StateView) -> int:
     if not offset.if_paused:
         return 0
     lenient = offset.lenient_steps
+    # For a lifetime that began at each of these times: how much more `steps` shorten it than the lenient steps do.
     differences_ns = (length_since_ns(offset.steps, at_ns) - length_since_ns(lenient, at_ns) for at_ns, _ in lenient)
     early_ns = max(differences_ns, default=0)
     return early_ns if early_ns > SLEWED_NS_MAX else 0
@@ -197,6 +204,7 @@ def decide_pause(view: StateView, *, has_paused: bool) -> None:
     if has_paused:
         _store_steps(view, old.lenient_steps, if_paused=())
     else:
+        # Leases now follow the stricter list. All its steps become unaccepted, so that none revokes a lease yet.
         _store_steps(view, old.steps, if_paused=(), unaccepted_ns=_total_ns(old.steps))
 
 
@@ -206,7 +214,8 @@ def _store_steps(view: StateView, steps: Steps, **fields: int | Steps) -> None:
     new = structs.replace(old, steps=steps, **fields)
     if not steps or new.lenient_steps == steps:  # Both lists are the same, so an operator has nothing to decide.
         new = structs.replace(new, received_ns=0, if_paused=())
-    if new != old or not steps:  # A reset always leaves a record.
+    # Without steps, `old` may be just the default for a missing record. It is stored anyway: a reset always leaves a record.
+    if new != old or not steps:
         view.root.area(AREA_CLUSTER).put(ACCEPTED, new)
 
 
@@ -257,7 +266,7 @@ def unrecorded_ns(ahead_ns: int, accepted_ns: int, recorded_ns: int) -> int:
         recorded_ns: the stored `unconfirmed_ns`.
     """
     stepped_ns = accepted_ns - ahead_ns  # how far the wall clock has moved forward since the last reset
-    if stepped_ns < STEP_NS_MIN:
+    if stepped_ns < STEP_NS_MIN:  # No jump is left, so all unconfirmed steps are removed.
         return -recorded_ns
     change_ns = stepped_ns - recorded_ns
     return change_ns if abs(change_ns) >= STEP_NS_MIN else 0
@@ -302,7 +311,7 @@ def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
     """
     note_step(view)
     old = _accepted(view)
-    back_ns = max(0, shift_ns(view))
+    back_ns = max(0, shift_ns(view))  # how far the wall clock has gone back since the last reset
     unaccepted_ns = 0 if revokes else max(0, old.unaccepted_ns - back_ns)
     _store_steps(
         view, shortened(old.steps, back_ns), ahead_ns=view.ahead_ns, unconfirmed_ns=0, unaccepted_ns=unaccepted_ns
@@ -348,12 +357,19 @@ def align_steps(view: StateView, record: bytes | None, received_ns: int, age_ns:
     unrecorded_start_ns = max(0, own.started_ahead_ns - theirs.started_ahead_ns)
     # How far this cluster's time is behind the primary's, if only the primary's confirmed steps count.
     behind_ns = theirs.ahead_ns - own.recorded_ahead_ns + unrecorded_start_ns
-    if -behind_ns > age_ns + SLEWED_NS_MAX:  # The primary cannot be that far behind.
+    # A negative value says that the primary is behind. If `age_ns` rules that much out, none of the primary's steps is used
+    # in `steps`: they become one step of `total_ns` at `received_ns`, which shortens all received lifetimes.
+    if -behind_ns > age_ns + SLEWED_NS_MAX:
         behind_ns = total_ns
     # The same if all of the primary's steps count: the time that only this cluster has missed.
     only_own_ns = min(total_ns, theirs.recorded_ahead_ns - own.recorded_ahead_ns)
     their_confirmed = shortened(theirs.steps, theirs.unconfirmed_ns)
     # Each list has the primary's steps, then the difference as a step at `received_ns`, and is cut to the former total.
+    # In the example above, `only_own_ns` is 0:
+    #
+    #   the primary's step   behind_ns   steps                      if_paused
+    #   unconfirmed          1h          an hour at `received_ns`   the primary's step
+    #   confirmed            0           the primary's step         the same, so `_store_steps` drops it
     _store_steps(
         view,
         newest(resized(their_confirmed, behind_ns, received_ns), total_ns),
@@ -387,6 +403,8 @@ def has_other_pause(copy: StateView, time_ns: int) -> bool:
 
 def _resumed_ns(offset: _Offset, time_ns: int, wall_ns: int) -> int:
     """Return the time of a cluster that has stopped at `time_ns`, and starts now."""
+    # A start takes the wall clock plus the accepted offset. It does not follow the unconfirmed steps, so it subtracts those
+    # that the wall clock still includes (`uncorrected_ns`).
     expected_ns = wall_ns + offset.ahead_ns
     return max(time_ns, expected_ns - uncorrected_ns(offset.steps, offset.unconfirmed_ns, expected_ns - time_ns))
 
@@ -403,12 +421,14 @@ def store_offset(view: StateView, name: str, ahead_ns: int) -> None:
 
 def shift_ns(view: StateView) -> int:
     """Return how far the cluster's time is ahead of the wall clock, beyond the accepted offset."""
+    # Positive if the wall clock has gone back since the last reset, and negative if it has jumped forward.
     return view.ahead_ns - stored_offset_ns(view, ACCEPTED)
 
 
 def cautious_wall_ns(view: StateView) -> int:
     """Return the wall clock without the jumps forward and recent gaps that no operator has accepted."""
     gaps_ns = sum(length_ns for length_ns, due_ns in _gaps(view).waiting if due_ns > view.now_ns)
+    # A jump forward of an hour gives a shift of -1h. The result is never later than the wall clock.
     return view.wall_ns + min(0, shift_ns(view) - gaps_ns)
 
 
@@ -466,9 +486,11 @@ class ClusterClock:
         steady_ns = self._steady_ns()
         base_ns = self._base_ns
         if self._is_settled and base_ns != self._goal_ns:
+            # Slew towards the goal, by at most a tenth of the time since the last reading.
             most_ns = (steady_ns - self._counted_ns) // SLEW_DIVISOR
             base_ns += max(-most_ns, min(most_ns, self._goal_ns - base_ns))
         self._counted_ns = steady_ns
+        # The time is never before that of the last entry.
         self._base_ns = base_ns = max(base_ns, self._reached_ns() - steady_ns)
         if self._is_settled:
             return steady_ns + base_ns
@@ -508,6 +530,7 @@ class ClusterClock:
             return
         if is_active and not self._is_settled:
             self._lead(is_agreed=is_agreed)
+        # The time slews to the wall clock only if the members agree on it, and it is near. Otherwise the difference stays.
         is_near = is_agreed and abs(self._estimate_ns - self._base_ns) <= SLEWED_NS_MAX
         self._goal_ns = self._estimate_ns if is_near else self._base_ns
 
@@ -526,6 +549,7 @@ class ClusterClock:
         goal_ns = progress.time_ns - guide.taken_ns
         if abs(goal_ns - self._estimate_ns) <= guide.error_ns:  # The wall clock is more exact than the sample.
             goal_ns = self._estimate_ns
+        # A settled time that is near the goal slews to it. Any other time jumps there, but on the active node only forward.
         if not self._is_settled or abs(goal_ns - self._base_ns) > TOLERANCE_NS:
             self._base_ns = max(goal_ns, self._base_ns) if self._is_active else goal_ns
         self._goal_ns = self._estimate_ns = goal_ns
@@ -533,6 +557,8 @@ class ClusterClock:
         self._has_served = True
 
     def _lead(self, *, is_agreed: bool) -> None:
+        # The time jumps forward to the wall clock's estimate, but never back. If that estimate is far behind, or the members
+        # disagree, the time stays unsettled, so that it can still jump to a corrected clock.
         self._base_ns = max(self._base_ns + self._unmarked_ns(), self._estimate_ns)
         self._is_settled = is_agreed and self._base_ns - self._estimate_ns <= SLEWED_NS_MAX
         self._has_served = True

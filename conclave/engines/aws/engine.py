@@ -1,7 +1,7 @@
 """The aws engine: its declarations, the routes that issue credentials, and the hooks for leases and scheduled tasks.
 
 The base classes have the routes of the configuration and the roles. `users.py` creates IAM users, and `sessions.py` the
-temporary credentials of STS. `Engine` in `sdk/engine/base.py` explains each class attribute.
+temporary credentials of STS. `sdk/engine/base.py` has the details of each class attribute.
 """
 
 from typing import Final, override
@@ -30,24 +30,30 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
 
     type = "aws"
+    # `access grant` offers the level `use` for a role, which gives these capabilities at these paths.
     grantable = (
         usable("roles/{name}", dict.fromkeys(("creds/{name}", "sts/{name}"), "read update")),
         usable("static-roles/{name}", {"static-creds/{name}": "read"}),
     )
+    # If a request for credentials waits for an approval, it then runs only if its role has not changed meanwhile.
     subjects = (
         Subject("creds/{name}", role="roles/"),
         Subject("sts/{name}", role="roles/"),
         Subject("static-creds/{name}", role="static-roles/"),
     )
+    # Both kinds of roles can be read in a loaded snapshot. Only one without an `obstacle` can be copied back from there.
     recoverable = (
         Recoverable("roles/{name}", fields=as_written),
         Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT),
     )
+    # These two paths serve the same request, so a `deny` at one holds at both. A read and an update count as one request.
     same_routes = using_routes = (("creds/{name}", "sts/{name}"),)
+    # `sys/reports` lists both kinds of roles, and checks static roles for unsafe settings.
     reported = (REPORTED_ROLES, static_roles.REPORTED_STATIC_ROLES)
     reviewed = (Reviewed(static_roles.REPORTED_STATIC_ROLES, static_roles.risks_of_static_role),)
     importer = "conclave.engines.aws.importing:AwsImporter"
     calls_outside = True
+    # Writes and jobs import these lazily. A main process imports them when it loads the mount.
     libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
     # A restore would set these keys back to those of the snapshot. `sdk/engine/restores.py` says how it keeps the live ones.
     compared = (
@@ -61,15 +67,19 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
             rotated=Rotated(
                 # The mount sends this key nowhere, so the user counts without an address.
                 logins=lambda _, role: [] if role.is_deleting else [role.user_id],
+                # The restored role keeps these fields of the live one.
                 merge=taking("key", "previous_id", "due_ns", "rotated_ns"),
+                # This task cleans up after an unfinished rotation. It runs after the restore.
                 tasks=lambda _, role: [role.attempt_path],
                 # An imported or older record has no `rotated_ns`, so the time is derived from the next rotation.
                 rotated_ns=lambda role: role.rotated_ns or role.due_ns - role.rotation_period * NANOSECONDS,
             ),
         ),
     )
+    # The web interface does not offer this route.
     unlisted = ("sts/",)
 
+    # Even a read creates credentials, so `writes=True` makes it run on the leader.
     @operation("creds/{name}", read=Issue, update=Issue, writes=True)
     @hints(title="Generate credentials", belongs_to="roles")
     async def credentials(self, ctx: MountContext, name: str, body: Issue) -> Step:
@@ -81,6 +91,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
         """Create credentials like `creds/`. With the deprecated `policy`, a role gives a federation token, not a user."""
         return await _issue(ctx, name, body, is_sts=True)
 
+    # For policies, the first write of `config/root` is a `create`. Other paths do not tell `create` from `update`.
     exists = exists_in(setting="config/root")
 
     @override
@@ -105,9 +116,9 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
             await ROOT_KEY.run_schedule(ctx)
         elif task == OWN_USER_TASK:
             await find_own_user(ctx, client_of)
-        elif task == ROOT_TASK:
+        elif task == ROOT_TASK:  # A rotation of the mount's own key was interrupted.
             await ROOT_KEY.resume(ctx)
-        else:
+        else:  # The task is the path of a static role, or of an attempt to rotate its key.
             await static_roles.run_task(ctx, task)
 
 

@@ -113,7 +113,10 @@ class IdentityImporter(Importer):
 
     @override
     def import_records(self, ctx: ImportContext) -> None:
+        # This is the same context, with access to the namespace's whole state, which the SDK hides from importers.
         mount = core_import(ctx)
+        # The order matters. A group keeps only members that are already imported. `_note_exact_names` looks for imported
+        # aliases, and an inherited enforcement is copied if it names an imported entity or group.
         _import_mfa_methods(mount)
         _import_entities(mount)
         _import_groups(mount)
@@ -124,7 +127,7 @@ class IdentityImporter(Importer):
 
 
 def _identities(ctx: MountImport, changed: Any = None) -> Identities:
-    """Return the store, as of the time of an object's last change."""
+    """Return the store, whose writes get the time `changed`, or now."""
     changed_ns = ctx.wall_ns if changed is None else nanoseconds_of(changed)
     return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, changed_ns, partial(ignores_case, ctx.view))
 
@@ -157,17 +160,20 @@ def _import_entities(ctx: MountImport) -> None:
             )
             store = _identities(ctx, found.updated)
             store.save_entity(entity)
+            # The tokens of the merged entities now belong to this one.
             store.redirect(entity.merged_entity_ids, entity.id)
             _import_aliases(ctx, entity.id, found.aliases)
             _import_authenticators(ctx, found)
+    # The source keeps *local* aliases in buckets of their own, by the entity's id. An item there with another id is one of
+    # Vault's notes for its replication.
     for entity_id, content in _items(ctx, _LOCAL_ALIASES):
-        if _identities(ctx).entity(entity_id):  # others are Vault's notes for its replication
+        if _identities(ctx).entity(entity_id):
             _import_aliases(ctx, entity_id, _LocalAliases.FromString(content).aliases)
 
 
 def _import_aliases(ctx: MountImport, entity_id: str, aliases: Any) -> None:
     for found in aliases:
-        if _identities(ctx).alias(found.id) is None:  # a local one may be in both buckets
+        if _identities(ctx).alias(found.id) is None:  # A local alias may also be in its entity's record.
             with ctx.item(f"entity-alias/id/{found.id}", "entity_aliases"):
                 _identities(ctx, found.updated).save_alias(_alias_of(found, entity_id))
 
@@ -204,6 +210,7 @@ def _import_groups(ctx: MountImport) -> None:
             if parent := groups.find(parent_id):
                 # Saving adds one to `modify_index`, which must stay that of the source.
                 changed = structs.replace(parent, member_group_ids=member_ids, modify_index=parent.modify_index - 1)
+                # The store gets the group's own `updated_ns` as its time, so that this second save does not change it.
                 Identities(ctx.view.area(AREA_IDENTITY), ctx.random, parent.updated_ns).groups.save(changed)
             else:
                 _note_lost_members(ctx, parent_id, member_ids)
@@ -279,7 +286,7 @@ def _is_inherited(ctx: MountImport, mfa_record: Any) -> bool:
 
 def _import_mfa_methods(ctx: MountImport) -> None:
     for found in _mfa_records(ctx, "method", _Method):
-        if _is_inherited(ctx, found):
+        if _is_inherited(ctx, found):  # It is from a namespace above; `_import_enforcements` copies it if it is needed.
             continue
         path = f"mfa/method/{found.type}/{found.id}"
         with ctx.item(path, "mfa_methods" if found.type == TOTP else ""):
@@ -317,6 +324,7 @@ def _import_authenticators(ctx: MountImport, entity: Any) -> None:
     authenticators = {}
     for method_id, secret in entity.mfa_secrets.items():
         path = f"sys/mfa/totpkeys/{method_id}/{entity.id}"
+        # The entity has only the key's settings. The key is a record in the namespace's area, or at the top of the snapshot.
         if stored := ctx.namespace.source.record(path) or ctx.run.source.record(path):
             totp = secret.totp
             key = CodeKey(secret_of(stored.text("key")), STORED_ALGORITHMS[totp.algorithm], totp.digits, totp.period)
@@ -340,6 +348,7 @@ def _import_enforcements(ctx: MountImport) -> None:
         if is_inherited and not _applies_here(ctx, found):
             continue
         name = f"{found.name}-{found.namespace_id}" if is_inherited else found.name
+        # Add the methods that this namespace lacks: a copy of an inherited one, or a TOTP method for an unknown id.
         for method_id in set(found.method_ids) - store.mfa.methods().keys():
             method = methods.get(method_id) or Method(method_id, issuer="Conclave")
             store.mfa.set_method(method_id, method)
@@ -392,6 +401,7 @@ def _key_of(ctx: ImportContext, name: str, record: Record) -> oidc.Key:
     pairs = [_pair_of(jwk) for jwk in (record.text_map("signing_key"), record.text_map("next_signing_key")) if jwk]
     while len(pairs) < oidc.PAIRS_PER_KEY:  # An unused or old key lacks one pair or both.
         pairs.append(new_pair(algorithm, new_uuid(ctx.random)))
+    # The source's key ring can also list the current pairs. Only its other, unexpired keys are kept for verification.
     retired = []
     for entry in map(Record, record.get("key_ring") or ()):
         key_id = entry.text("key_id")

@@ -58,12 +58,14 @@ def versioned(ctx: Context, path: str) -> Preview | None:
         # `revision_of` would be too much: it also changes with the metadata, which a write of data does not overwrite.
         revision = f"{number}@{newest.created_ns}"
         current = data_of(ctx.storage, name, secret, number)
+    # `metadata_version` can start again, too, so the secret's creation time is added.
     settings_revision = f"{secret.metadata_version}@{secret.created_ns}"
     # Unless a case below changes these, the preview shows that the current version loses all its keys.
     data = b"{}"
     is_patch = request.operation is Operation.PATCH
-    has_keys = True
+    has_keys = True  # False if the current version's keys stay as they are; approvers then see no list of keys
     match area, request.operation:
+        # The condition also sets `data` to the request's. A write without data matches only the last case.
         case "data", Operation.UPDATE | Operation.PATCH if data := bytes(decode_fields(_Data, request)[0].data):
             canonical_object(data)  # It raises unless the data is a JSON object.
         case "data", Operation.DELETE:
@@ -77,7 +79,9 @@ def versioned(ctx: Context, path: str) -> Preview | None:
             versions = (secret.versions[each] for each in sorted(named & secret.versions.keys()))
             states = [(each.created_ns, each.deletion_ns, each.is_destroyed) for each in versions]
             revision = sha256(json.encode(states)).hexdigest()
+            # Keys are lost only if the request deletes or destroys the current version.
             has_keys = number in named and area != "undelete"
+        # A write of metadata that causes rotations matches here. Any other one matches the next case.
         case "metadata" | "rotate", _ if write := generating_write(ctx, path):
             # A rotation patches the generated keys, and the settings decide which keys those are.
             revision = f"{revision} {settings_revision}"

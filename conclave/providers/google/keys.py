@@ -143,6 +143,7 @@ async def create_key(
     name = account_name(account.project_id, account.email)
     private_key = await ctx.in_thread(lambda: _generate(bits))
     certificate = await ctx.in_thread(lambda: _certificate(private_key, ctx.wall_ns))
+    # Google may not show the account yet. So for this long, a call is also repeated after a 403 or 404.
     repeats = lagging(LAG_SECONDS if is_new else BRIEF_LAG_SECONDS)
     key = await _upload(google, name, certificate, repeats)
     if key is None:
@@ -175,16 +176,19 @@ async def _upload(
         if not is_rejected:
             return structs.replace(key, id=result(reply, _Listed).id)
     except Unavailable:
-        await _record(ctx, key, request_seconds=0)  # Google may have the key, and this request ends now.
+        # Google may have the key. This request ends now, before its deadline, so the removal is brought forward.
+        await _record(ctx, key, request_seconds=0)
         raise
     # Google has rejected the upload, so there is no key to remove.
     await ctx.atomically(lambda step: _forget(step, key))
     if not _forbids_upload(reply):
-        result(reply, dict, is_late=reply.status == HTTPStatus.NOT_FOUND)  # For a rejection, this always raises.
+        # For a rejection, `result` always raises. With `is_late`, its error says that Google may need time, and to try again.
+        result(reply, dict, is_late=reply.status == HTTPStatus.NOT_FOUND)
     return None
 
 
 def _forbids_upload(reply: Reply) -> bool:
+    # A 403 counts only if it mentions a constraint or key uploads. Every 400 and 412 counts, whatever its cause.
     is_policy = reply.status == HTTPStatus.FORBIDDEN and bool(_NO_UPLOADS.search(reply.body))
     return is_policy or reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.PRECONDITION_FAILED)
 
@@ -253,6 +257,7 @@ async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_
     Raises:
         RequestError: Google rejects that, or cannot be reached.
     """
+    # From this time on, Google shows the key if it has it.
     visible_ns = key.created_ns + SETTLE_SECONDS * NANOSECONDS
     try:
         found = [key] if key.id else await _search(google, key)
@@ -260,8 +265,12 @@ async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_
     except Rejected as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
-        # A 403 can mean that the key or its account is gone, or that a permission is missing. So for a key with an id, it
-        # ends the removal only with other evidence that the key is gone.
+        # A 403 can mean that the key or its account is gone, or that a permission is missing. The first matching row applies:
+        #
+        #   the mount has deleted the account    the removal ends
+        #   the key has an id, and `_is_gone`    the key counts as not found
+        #   the key has an id                    the error is raised, and the removal stays recorded
+        #   the key has no id                    the key counts as not found
         if is_account_deleted:
             return lambda step: _forget(step, key)
         if key.id and not await _is_gone(google, key):
@@ -271,7 +280,8 @@ async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_
         if not key.id and ctx.now_ns >= visible_ns:
             log.warning(_LEFT_BEHIND, extra={"account": key.account})
         deleted = []
-    if not deleted and ctx.now_ns < visible_ns:  # Google may not show the key yet, so the removal is repeated.
+    # A key that was not found may still appear, so its removal is repeated at `visible_ns`. In all other cases it ends.
+    if not deleted and ctx.now_ns < visible_ns:
         return lambda step: retire(step, key, visible_ns)
     return lambda step: _forget(step, key)
 

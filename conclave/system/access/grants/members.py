@@ -79,12 +79,15 @@ class Membership:
         is_member = group is not None and group.id in member.group_ids
         is_as_requested = is_member if self._joins else not is_member
         changes = [] if is_as_requested else member.writes
-        for each in (*creation, *changes):  # A missing right is found before the first write, and in a dry run, too.
+        # `require` checks the client's right to each write. So a missing right is found before the first write, and in a dry
+        # run, too. `each(self._ctx)` only works out the write's fields.
+        for each in (*creation, *changes):
             inner_writes.require(self._ctx, each(self._ctx))
         writes: list[Planned] = [*creation, *(partial(self._unless_deleted, each) for each in changes)]
         if not is_dry:
             for each in writes:
                 await inner_writes.write(node, ctx, each)
+        # A new group has no policies, so there is nothing to compare. `member` still has its groups from before the writes.
         if group:
             await self._compare(member, group.id)
         place = self._name if group else f"the new group {self._name}"
@@ -117,6 +120,7 @@ class Membership:
             raise InvalidRequest(f"many can log in with {grantee.role.path}; name one of them, or grant access to it")
         entity_id = entity_id_of(person, self._ctx)
         group_ids = reader.identities.direct_group_ids(entity_id) if entity_id else []
+        # Before the first login, a person has no entity. `creation` then has the write for it, which must come first.
         writes: list[Planned] = [*grantee.creation(self._ctx), partial(self._write_entity, person)]
         return _Member(person.name, await holders_of(reader, person), group_ids, writes)
 
@@ -143,6 +147,7 @@ class Membership:
         if is_new and not self._joins:
             raise InvalidRequest(f"{mount.path} has no group {name!r} here; spell it as the provider does")
         if self._joins:
+            # This reads the auth method's roles or configuration, even if the client may not.
             doubt = await _doubt_about_groups(await Unrestricted.open(self._ctx), mount)
             if doubt:
                 reader.caveat(doubt)

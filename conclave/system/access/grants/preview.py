@@ -118,6 +118,7 @@ class Preview:
         """
         reader = self._reader
         budget = Budget(self._reader.ctx, CPU_SECONDS_MAX)
+        # `near.inputs` reduces a holder to its rules near the changed paths. Equal results are one case.
         near = Near(reader, budget, [rule.path for each in changed for rule in each.all_rules])
         outcomes: dict[tuple[AclInputs, AclInputs], _Outcome] = {}
         try:
@@ -132,6 +133,7 @@ class Preview:
                     outcomes[key] = _Outcome(case.rows, list(await remark(case)))
                 self._add(before, outcomes[key])
         except Spent:  # The budget is used up.
+            # The reader's notes go into the response's field `incomplete`, and those of `self.note` into `notes`.
             reader.note(NOT_CHECKED)
         except RequestError as error:
             reader.note(f"The effects are not checked: {' '.join(error.messages)}.")
@@ -198,14 +200,18 @@ def obstacles(reader: Reader, acl: Acl, name: str, operation: Operation, path: s
     target = request_target.of(operation)
     effect = acl.effect(target)
     deciding = acl.covering(target)[:1]  # the written rule that decides, if there is any
+    # `Permissions.grants` is unrelated to grants: it says that a rule has capabilities, and no `deny`.
     if any(each.permissions.grants and operation in each.permissions.capabilities for each in deciding):
         return  # A written rule gives the operation, so the holder does not need the grant.
+    # `effect.stopped` pairs each grant's rule that has no effect here with the written rule that stops it.
     causes = [cause for rule, cause in effect.stopped if name in rule.permissions.policies]
     if causes:
         yield causes[0], _STOPS
     elif acl.is_added(target, operation):  # The operation comes from grants alone.
+        # Where a route `needs_grant`, its rule is there to permit a write that the request causes, so it is left out.
         at_other_routes = (rule for route, rule in acl.guards(target, operation) if not route.needs_grant)
         for guard in (*effect.guards, *at_other_routes):
+            # `guard.written` has the rule's paths. If no policy has one of them, the guard comes from a grant.
             is_written = not acl.rules.by_path.keys().isdisjoint(guard.written)
             if is_written:
                 yield guard, _effect_of(guard)
@@ -214,6 +220,7 @@ def obstacles(reader: Reader, acl: Acl, name: str, operation: Operation, path: s
 def _effect_of(guard: Covering) -> str:
     if guard.permissions.control_group:
         return "demands an approval"
+    # A rule that permits nothing is a denial.
     return "sets conditions" if guard.permissions.grants else _STOPS
 
 

@@ -83,9 +83,11 @@ class ReadinessOperations:
     provided: Provided
     archives: Archives
 
+    # This read changes no record. `writes=True` makes it run on the active node, whose plugins and files are checked.
     @operation("replication/dr/readiness", read=ReadinessQuery, writes=True, sudo=True, works=Works.ON_SECONDARY)
     async def read_readiness(self, ctx: RequestContext, body: ReadinessQuery) -> Response:
         """Show the `requirements` of this cluster's data, and the `problems` that it would have as the primary."""
+        # The settings of the archive that replication uses; None without replication.
         settings = read_archives(ctx.view).get(self.node.role.archive)
         devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
         from_api = [device for device in devices if not device.is_declared]
@@ -118,13 +120,13 @@ class ReadinessOperations:
             if problem:
                 problems.append(problem)
         problems += await self._audit_problems(view, needed)
-        # With `is_lossless`, `find_risks` looks only for sealed namespaces.
         return {
             "cluster_version": membership.cluster_version(),
             "consensus_id": membership.cluster_id,
             "has_data": await _has_data(view),
             "nodes": {peer.node_id: {"healthy": peer.is_healthy} for peer in membership.peers()},
             "problems": problems,
+            # With `is_lossless`, `find_risks` looks only for sealed namespaces.
             "sealed_namespaces": (await find_risks(self.node, is_lossless=True)).names(Kind.SEALED_NAMESPACES),
         }
 
@@ -158,6 +160,7 @@ class ReadinessOperations:
             for block in self.provided.sanitized_config.get("audit", ())
         }
         stored = AuditTable(view.area(AREA_AUDIT)).all()
+        # A stored device that `is_declared` comes from an `audit` block, so only this node's own blocks stand for those.
         devices = blocks | {each.path: (each.type, each.options) for each in stored if not each.is_declared}
         forbidden = self.audit_broker.forbidden
         problems = [
@@ -184,6 +187,7 @@ async def _has_data(view: StateView) -> bool:
     of_setup = ["userpass", "kv-v2"]  # in the order of their paths
     added = (mount for mount in view.router.mounts if mount.engine_key not in BUILT_IN_TYPES)
     mounts = list(islice(added, len(of_setup) + 1))  # One more mount is enough to show a difference.
+    # Any other set of mounts counts as data, unless it is empty.
     if [mount.engine_key for mount in mounts] != of_setup:
         return bool(mounts)
     logins, secrets = (view.mount_storage(mount.uuid) for mount in mounts)

@@ -92,6 +92,7 @@ class _Agent:
         is_caching = config.cache and not config.cache.disable_caching_dynamic_secrets
         lease_events = None
         if is_caching and config.listener:
+            # A subscription is the agent's own request, so it does not need the guard of `self._proxying`.
             lease_events = self._subscription(upstreams.proxying, auth, "lease*")
         # `Persistence` needs a cache even if caching is off.
         cache = Cache(self._proxying, auth, self._metrics, lease_events)

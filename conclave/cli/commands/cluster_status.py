@@ -60,6 +60,8 @@ def show_cluster(call: Call) -> int:
     is_denied = any(each.title == _DENIED for each in status.reported)
     if is_denied or not settings.token:
         call.warn(f"Warning: the check is incomplete without a token that may read {_PATH}.")
+    # The exit code is 2 for a fault, which includes an invalid token. Otherwise it is 1 if the token may not read `_PATH`.
+    # A missing token gets only the warning above, so the code can then be 0 although the cluster is faulty.
     if verdict["faults"]:
         return EXIT_SERVER
     return EXIT_LOCAL if is_denied else EXIT_OK
@@ -90,6 +92,7 @@ def _with_details(client: Client, status: Status) -> Status:
     if status.is_sealed or status.is_removed or not status.has_leader:
         return replace(status, unchecked=f"{_CLUSTER}: this node cannot check tokens now")
     if not client.settings.token:
+        # `can_wait` makes a problem a notice instead of a fault, without a command to run next.
         problem = Problem(Check.TOKEN.label, "No token", "Log in to check the whole cluster.", can_wait=True)
         return replace(status, reported=(problem,), unchecked=f"{_CLUSTER}: that needs a token")
     try:
@@ -100,20 +103,21 @@ def _with_details(client: Client, status: Status) -> Status:
     reason = f"this server has no {_PATH}" if code == 404 else f"{_PATH}: {cause}"
     if code == 403:
         status = replace(status, reported=(_denial(client.settings, status, cause),))
-    if code in (400, 403, 404):  # A narrower policy may allow this much.
+    if code in (400, 403, 404):  # The members may still be readable, for example with a narrower policy.
         with suppress(ServerError):
             return status.with_details(_data(client, "sys/storage/raft/members") | {"unchecked": f"{_WORK}: {reason}"})
     return replace(status, unchecked=f"{_CLUSTER}: {reason}")
 
 
 def _denial(settings: Settings, status: Status, cause: str) -> Problem:
-    """Return the problem of a rejected token. With `can_wait`, it is a notice instead of a fault."""
+    """Return the problem of a rejected token: a fault if a login would help, otherwise a notice."""
     is_token_invalid = "invalid token" in cause
     # A login helps only if the token is invalid, not if it lacks the right. And on a secondary, nobody can log in.
     if not is_token_invalid or status.replication.is_secondary:
         return Problem(Check.TOKEN.label, _DENIED, cause, can_wait=True, step="")
     login = shlex.join(login_arguments(settings))
-    step = f"conclave login {{at}} {login}" if login else ""  # `Problem` replaces {at} with the flag -address.
+    # `step` is the command to run next; "" suggests none. `Problem` replaces {at} with the flag -address.
+    step = f"conclave login {{at}} {login}" if login else ""
     return Problem(Check.TOKEN.label, _DENIED, cause, can_wait=False, step=step)
 
 

@@ -195,22 +195,29 @@ class Shown(Struct, frozen=True, gc=False):
 class Subject(Struct, frozen=True):
     """The subject of a record, in addition to the request itself."""
 
+    # `core/request/authorization.py` builds it with positional arguments, so the order of the fields matters.
     request: Request
     operation: Operation  # as evaluated by policies: a write that created something is a create
     mount: Mount | None = None
     token: TokenRecord | None = None  # the record for `request.token`
     policies: tuple[str, ...] = ()  # of the token and its identity
+    # Whether the route needs a token. It is False for a login, even one that carries a valid token.
     is_authenticated: bool = True
     namespace: Namespace = ROOT_NAMESPACE
     # The response's fields that the route wants unhashed: `Declaration.audited_in_clear`.
     clear_keys: tuple[str, ...] = ()
     version: str = RUNNING_VERSION  # of the mount's engine
     ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
-    works: Works = Works.IN_ROOT  # `Declaration.works`
-    session: dict[Style, ShownToken] | None = None  # `Session.shown`, unless the token counts its uses
+    # The route's `Declaration.works`. No record shows it; it tells `broker.py`, for example, whether the request may go on
+    # unrecorded while all devices fail.
+    works: Works = Works.IN_ROOT
+    # The session's cache, `Session.shown`. None if the token counts its uses, because `remaining_uses` changes each time.
+    session: dict[Style, ShownToken] | None = None
     identity_policies: tuple[str, ...] = ()
-    sources: frozenset[Source] = frozenset()  # of the rules that permit the request
-    is_stranger: bool = False  # The client has no token that it may use, so `bounds.py` applies.
+    # The policy and the capabilities of each rule that permits the request. They give `granting_policies`.
+    sources: frozenset[Source] = frozenset()
+    # The client has no token that it may use. Anybody could send this request, so `bounds.py` limits its records' size.
+    is_stranger: bool = False
     # The common parts so far, by device and by whether the request is allowed.
     shown: dict[tuple[Style, bool], Shown] = {}
 
@@ -259,6 +266,7 @@ def response_record(
     record = _Record(_time(now_ns), "response", shown.auth, shown.request, response)
     if not subject.is_authenticated and (fields.mount_class == "auth" or fields.path == _SECOND_FACTOR):
         record.auth = _NOBODY  # A login may carry the token of the machine's previous user.
+    # The top-level keys of the response's data whose values are not hashed.
     clear: tuple[str, ...] = ()
     if subject.mount is not None:
         clear = (*subject.clear_keys, *subject.mount.audit_non_hmac_response_keys)
@@ -346,10 +354,12 @@ def _legible_error(error: RequestError, style: Style) -> str:
     """Return the reason for a rejection. Only `_OF_OUR_WORDS` stay readable: other messages may quote the client's data."""
     text = _error_text(error)
     if isinstance(error, PermissionDenied) and _DENIED not in text:  # Searches and alerts match these words.
+        # The lookup of a path's mount (`system/routes/preflight.py`) has a long message of its own, which is left out.
         return _DENIED if text.startswith("preflight ") else f"{_DENIED}: {text}"
     if not error.messages or isinstance(error, _OF_OUR_WORDS):
         return text
     hashed = style.hide(text)
+    # A raw device hides nothing, and gets the message without the error's kind.
     return text if hashed == text else f"{kind_of(error).__name__}: {hashed}"
 
 
@@ -447,6 +457,7 @@ def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool
         token.meta or None,
         token.entity_id or None,
     )
+    # A child token without an entity, in a namespace below the root, shows the entity of its latest creator.
     if token.creator_ids and token.parent and token.namespace_id and not token.entity_id:
         auth.creator_entity_id = token.creator_ids[-1]
     if token.num_uses:  # the current use was already subtracted, and is shown as remaining
@@ -520,6 +531,7 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
     if subject.is_stranger and bounds.is_too_large(request.body):
         shown.data = {bounds.OMITTED: len(request.body)}
     elif request.body or request.query:
+        # `hashed` has every field hashed, so it is of no use if the mount wants some of them in clear.
         if hashed is None or clear:
             shown.data = hidden(request_data(request), style, clear) or None
         else:

@@ -35,10 +35,12 @@ def load_held(
         own: the names of the token's own policies.
         names: the names in `own`, and those of its entity's policies.
     """
+    # A grant is loaded as a `Policy` whose field `grant` is set. Its `withheld` form has the approval, but permits nothing.
     found = PolicyStore.of(view, with_expired=True).load_all(names)
     inherited: set[str] = set()  # the grants that only an orphan's creators hold
     grants = Grants(view)
     if not grants.is_empty:
+        # `names` may have grants, too. `grants.policy` gives None for a name without a grant's record.
         held = {*names, *names_held(grants, subject_ids(entity, holding))}
         inherited = set(names_held(grants, creator_ids(view, holding))) - held
         found += filter(None, map(grants.policy, sorted(held | inherited)))
@@ -50,9 +52,11 @@ def load_held(
 
 def _former_approvals(view: StateView, holding: Holding, names: Sequence[str]) -> list[Policy]:
     """Return the approvals, and nothing else, of an orphan's creators' grants in the form of release 0.6.0 (`former.py`)."""
+    # Such a grant is a policy of the creator's entity, with a name that matches `GRANT_POLICY`.
     of_creators = {name for each in holding.bound_by for name in Identities.of(view).rights(each).policies}
     former = sorted(filter(GRANT_POLICY.fullmatch, of_creators.difference(names)))
     policies = PolicyStore.of(view, with_expired=True).load_all(former) if former else ()
+    # `withheld` keeps a policy's written rules, which belong to the creator alone. So they are dropped here.
     return [structs.replace(each.withheld, rules=()) for each in policies if each.grant]
 
 
@@ -61,6 +65,12 @@ def is_withheld(name: str, own: Collection[str], holding: Holding, inherited: Co
 
     `inherited` are the grants that the token's `creator_ids` hold, but the token itself does not.
     """
+    # The first row that applies decides:
+    #
+    #     the token's own policies name the grant        it applies in full
+    #     its policies were chosen at its creation       withheld, unless the grant was named then (`holding.chosen`)
+    #     only its creators hold the grant               withheld
+    #     its entity, a group or its role holds it       it applies in full
     if name in own:
         return False
     if holding.chosen is not None:

@@ -99,6 +99,7 @@ def register_token(view: StateView, record: TokenRecord, role: str = "") -> None
         leases_of(view).quotas.check_capacity(record.path, role)
         return
     lease = lease_of_token(record, role)
+    # `register` also enters the lease in the table of expiry, and counts it for quotas. `keep` stores only its record.
     if lease.expires_ns:
         leases_of(view).register(lease)
     elif lease.id:
@@ -141,6 +142,7 @@ def revoke_token(view: StateView, record: TokenRecord) -> None:
 def release_token(view: StateView, record: TokenRecord) -> None:
     """Revoke a token; its children become orphans."""
     _forget(view, record)
+    # If it has children, its record stays until `clear_step` has made them orphans. It is marked `is_released`, and unusable.
     Tokens(view).release(record)
     _note_held(view, record)
 
@@ -156,6 +158,7 @@ def _note_held(view: StateView, record: TokenRecord) -> None:
 
 def use_token(view: StateView, record: TokenRecord) -> TokenRecord:
     """Count one use of a token of any namespace, and return its new record."""
+    # Despite its name, `above` returns the view of any namespace that is known to exist, including this one.
     owner = view.above(record.namespace_id)
     if record.num_uses == 1:  # The last use marks the token for `clear_step`.
         owner.note_cleanup()
@@ -346,6 +349,8 @@ def is_clearing_token(view: StateView, name: str) -> bool:
     record = storage.get(name, TokenRecord)
     if record is None:
         return storage.get(f"ending/{name}") is not None
+    # A record also outlasts its token, for example after the expiry or the revocation of an ancestor. An expiry counts only
+    # if no correction of the clock can undo it.
     return Tokens(view).is_beyond_revival(record)
 
 
@@ -357,6 +362,7 @@ def is_clearing_token(view: StateView, name: str) -> bool:
 
 def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0) -> int:
     """Revoke expired leases."""
+    # All namespaces share the table of expiry, so each lease is revoked in the view of its own namespace.
     expired, looked_at = leases_of(view).due(view.now_ns, limit, skip)
     for lease in expired:
         owner = view.above(namespace_id_in(lease.id))
@@ -469,11 +475,13 @@ def empty_step(view: StateView, limit: int = EMPTIED_MAX, skip: int = 0) -> int:
     is_finished = _delete_piece(view, deletion, limit)
     if is_finished:
         deletions_area.delete(name)
+    # The deleted records are not counted, so this reports a full step.
     return limit
 
 
 def _delete_piece(view: StateView, deletion: PendingDeletion, limit: int) -> bool:
     """Delete some records, and return whether none is left."""
+    # The deletion of a namespace removes its whole area of identities, so memberships and aliases need no work then.
     if deletion.group_id:
         index = MemberIndex(view.area(AREA_IDENTITY))
         return view.namespace.is_deleting or index.clear(deletion.group_id, min(limit, CLEARED_MAX))
@@ -481,6 +489,7 @@ def _delete_piece(view: StateView, deletion: PendingDeletion, limit: int) -> boo
         identities = Identities(view.area(AREA_IDENTITY), view.random, view.now_ns)
         if view.namespace.is_deleting:
             return True
+        # `end_entity` is called for each entity that loses its last alias.
         examined_count = identities.mount_removed(
             deletion.alias_accessor, min(limit, CLEARED_MAX), partial(end_entity, view)
         )
@@ -490,6 +499,7 @@ def _delete_piece(view: StateView, deletion: PendingDeletion, limit: int) -> boo
 
 def revoke_mount(view: StateView, mount: Mount) -> None:
     """Revoke the leases of a removed mount, and delete its storage once nothing needs it."""
+    # This comes first, because `_is_needed` looks for the leases that it leaves to the background steps.
     revoke_prefix(view, mount.path)
     _revoke_all_logins(view, mount)
     if _is_needed(view, mount):

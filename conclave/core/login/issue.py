@@ -189,6 +189,7 @@ def entity_of(view: StateView, mount_accessor: str, login: Login, warnings: list
     One user can have several names or spellings, each with its own entity and groups. The login is rejected if it would
     escape a restriction that the user has under another of them (`accounts.py`).
     """
+    # `_ENTITIES` runs `_resolve_entity`, unless it has a valid result for this key. It never caches a run that writes.
     found = _ENTITIES.get(view, _key_of(view, mount_accessor, login)) if login.alias_name else _NO_ENTITY
     # Each row has policies that the user has under another name or spelling, and the error if one of them restricts.
     for others, message in (
@@ -233,20 +234,24 @@ def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
         identities.merge_spellings(accessor, name)
     # This must precede `logged_in`, which may create an alias for the name, and so hide its other spellings.
     other_ids = _entities_under_other_names(identities, accessor, name, login.account_names, login.possible_names)
+    # This finds the entity of the name's alias, or creates both.
     entity = identities.logged_in(accessor, name, login.metadata, login.custom_metadata)
 
     # A group that the auth method has reported is joined if it has an alias. It is missed if only another spelling has one.
     reported = login.groups or ()
-    # `joined_if_known` is None only for a resumed login whose groups are unknown.
+    # `follow_groups` puts the entity in exactly the reported groups of this mount, and returns the names that have an alias.
+    # A resumed login has done that before its second factor. Only for such a login can the result be None: unknown.
     joined_if_known = login.groups if login.is_resumed else identities.follow_groups(accessor, entity.id, reported)
     joined = joined_if_known or ()
     rights = identities.rights(entity.id)
     if not rights.is_good:  # The entity's tokens would not be valid, for example because it is disabled.
         raise PermissionDenied("permission denied")
     missed = identities.groups_spelled(accessor, {*reported, *login.possible_groups}.difference(joined))
+    # This rejects the login if it would avoid a second factor that a missed group demands.
     identities.check_missed_groups(entity, missed)
     of_entities, of_groups = _missed_policies(view, identities, entity, other_ids - {entity.id}, missed)
 
+    # The warnings advise a choice about case. They are left out if the auth method or the mount's option has made one.
     is_case_decided = login.ignores_case or login.case_option != ""
     warnings = () if is_case_decided else tuple(_missed_by_case(identities, accessor, name, reported, joined))
     name_count = 1 + sum(map(len, (rights.policies, joined, of_entities, of_groups, warnings)))
@@ -347,6 +352,11 @@ def has_unusable_limit(mount: Mount, shown: Mapping[str, Any]) -> bool:
 
 def _token_type(parameters: TokenParameters, mount_token_type: str) -> str:
     """Return the role's token type, unless the mount enforces another."""
+    #     the mount's type                   the role's type      the token
+    #     "service" or "batch"               any                  the mount's type
+    #     "default-service" or empty         "default" or empty   service
+    #     "default-batch"                    "default" or empty   batch
+    #     "default-…" or empty               any other            the role's type, without "default-"
     if mount_token_type in ("service", "batch"):
         return mount_token_type
     wanted = mount_token_type if parameters.type in _AS_THE_MOUNT_SAYS else parameters.type

@@ -62,6 +62,7 @@ class _Range(NamedTuple):
     bound: bytes  # No decoded name is lower. The heap is ordered by this field.
     first: str  # a stored name
     end: str  # exclusive
+    # Escapes in the shared characters are the same in all names, and so do not affect their order.
     shared: int
 
 
@@ -74,9 +75,13 @@ class _Merge:
         """Yield the decoded names after one, in order. A step that finds no name yields "", so that the caller can pause."""
         start = ""  # the encoded form of the bytes of `after` that the loop has passed
         # A later name shares a prefix with `after`, and then has a higher byte: either escaped or plain. So each prefix gives
-        # two ranges. The `else` adds the names that continue the whole of `after`.
+        # two ranges. The `else` adds the names that continue the whole of `after`. For the "/" (%2F) of "a/b", they are:
+        #
+        #     a higher escape        after all of "a%2F…", and before "a&"     has "a%3Ax", which is "a:x"
+        #     a higher plain byte    after all of "a/…", to the end of "a…"    has "a0" and "ab", but not "a-b"
         for byte in after.encode(errors="surrogatepass"):
             higher_escapes_after = f"{start}%{byte:02X}{_LAST}"
+            # For a low byte such as a space, `max` keeps the escapes out of the plain range.
             higher_plain_after = start + max(chr(byte), _AFTER_ESCAPES) + _LAST
             self._add(after=higher_escapes_after, end=start + _AFTER_ESCAPES, shared=len(start))
             self._add(after=higher_plain_after, end=start + _LAST, shared=len(start))
@@ -112,6 +117,7 @@ class _Merge:
         bound = unquote_to_bytes(first if escape < 0 else first[: escape + _ESCAPE_CHARACTERS])
         if escape >= 0:
             # A later name in the range may have a plain character here, which can be lower than the escaped one.
+            # If "a%3Ax" ("a:x") is first, "a-b" may follow it. So the bound is "a-" instead of "a:".
             bound = bound[:-1] + min(bound[-1:], _FIRST_PLAIN)
         heappush(self._ranges, _Range(bound, first, end, shared))
 

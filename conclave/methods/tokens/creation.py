@@ -143,6 +143,7 @@ class _Creation(Struct, frozen=True):
     @property
     def is_limited_to_creator(self) -> bool:
         """Whether the new token may have only what its creator has."""
+        # `bounds_policies`: the role has a list of allowed or of disallowed policies, which then decides instead.
         is_bounded_by_role = self.role is not None and self.role.bounds_policies
         return not (self.has_sudo or is_bounded_by_role)
 
@@ -168,11 +169,12 @@ def create_once_free(
     if not name or not is_clearing_token(ctx.view, name):
         return _create(ctx, body, is_orphan=is_orphan, path=path, role=role)
 
+    # The remains may be too many for one log entry. So they are removed in steps, and a last step creates the token.
     async def wait() -> Step:
         may_have_more = True
         while may_have_more:
             may_have_more = await _clear_some(ctx, name)
-        # All contexts of the token method have this type.
+        # `core_context` only narrows the type: all contexts of the token method are a `RequestContext`.
         return lambda step: _create(core_context(step), body, is_orphan=is_orphan, path=path, role=role)
 
     return wait()
@@ -264,6 +266,7 @@ def _store(
         explicit_max_ttl_seconds=requested.explicit_max_ttl_seconds if has_own_maximum else 0,
         max_ttl_seconds=requested.explicit_max_ttl_seconds,
         period_seconds=requested.period_seconds,
+        # `least` ignores 0, which means unlimited.
         num_uses=least(body.num_uses, uses_of_role) if is_service else 0,
         parent="" if creation.is_orphan else creator.name,
         token_type=creation.token_type,
@@ -272,6 +275,7 @@ def _store(
         meta=body.meta,
         entity_id=entity_id,
         role=role.name if role is not None else "",
+        # A root token that never expires is bound to no network, whatever its role or its parent has.
         bound_cidrs=_bound_cidrs(creation) if lived.expires_ns else [],
         text=body.id if is_service else "",
         creator_ids=(*creator.creator_ids, creator.entity_id),
@@ -431,11 +435,14 @@ def _own_policies(creation: _Creation, named_grants: tuple[str, ...]) -> list[st
 def _holding(creation: _Creation, entity_id: str, named_grants: tuple[str, ...]) -> Holding | None:
     """Return which grants a new token has; None if they are simply those of its entity, or if it can have none."""
     creator = creation.creator
+    # The token starts with its creator's `Holding`, unless the creator is of another namespace.
     holding = Holding()
     if not creation.is_from_above and creator.holding is not None:
         holding = creator.holding
 
     role = creation.role
+    # If the request or the role's allowed policies choose the policies, the token gets only the named grants. A role that
+    # only disallows policies chooses none.
     has_chosen_policies = bool(creation.body.policies) or (role is not None and role.allows_by_list)
     if has_chosen_policies:
         holding = structs.replace(holding, chosen=named_grants)

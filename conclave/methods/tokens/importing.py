@@ -79,6 +79,7 @@ def _role(name: str, record: Record) -> TokenRole:
     fields = record.take(*lists, "allowed_entity_aliases", "orphan", "renewable", "token_num_uses")
     fields |= {"token_type": token_type(record), "token_no_default_policy": record.flag("token_no_default_policy")}
     # Each of these settings has two names, such as `period` and `token_period`. The newer name decides if they differ.
+    # Otherwise a value under the older name is written with that name, so that a read of the role still shows both.
     readers = (("period", Record.seconds), ("explicit_max_ttl", Record.seconds), ("bound_cidrs", Record.texts))
     for older_name, read in readers:
         newer_name = f"token_{older_name}"
@@ -162,6 +163,7 @@ class _ServiceTokens:
         ancestors = list(self._ancestors(token))
         terms = lease.auth if lease and lease.auth else _NO_TERMS
         expires_ns = self._expires_ns(token, lease)
+        # Without a `login`, the token cannot be renewed.
         login = None if self._has_passed(expires_ns) else self._login(token, terms)
         meta = token.meta
         if login is not None and login.metadata:

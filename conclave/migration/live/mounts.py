@@ -46,7 +46,9 @@ class CopiedMount(NamedTuple):
     engine: type[Engine]
     is_auth: bool
     tuning_path: str
-    description: str | None  # the one to restore if the target's mount has the mark; None if it has no mark
+    # The one to restore if the target's mount has the mark; None if it has no mark. With the mark, `run.py` may overwrite
+    # the engine's settings on the target.
+    description: str | None
 
 
 def _tuning(mount: Fields) -> Fields:
@@ -61,6 +63,7 @@ def _tuning(mount: Fields) -> Fields:
     lockout = {name.removeprefix("user_"): value for name, value in shown_lockout.items() if value}
     config["user_lockout_config"] = lockout or None
     config["description"] = str(mount.get("description") or "").removesuffix(MARK)
+    # A setting that is None is not copied. The target would reject a plugin version that it does not have.
     config["plugin_version"] = None
     return config
 
@@ -89,6 +92,7 @@ _AUTH_TUNING: Final = Kind(
     body=Tune,
     is_collection=False,
     read=_read_tuning,
+    # `described` fields are left out of writes and comparisons. Only the creation of a mount takes this one (`_create`).
     described=frozenset({"force_no_cache"}),
     consequence=NO_SETTINGS,
 )
@@ -128,10 +132,12 @@ def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
             description = _description_to_restore(stored)
             tuning_path = f"{table_path}/tune"
             mounts.append(CopiedMount(namespace, outcome.path, registry[key], is_auth, tuning_path, description))
-            if outcome.result == "unchanged":  # The target already had the mount, perhaps with other settings.
-                if description is not None:  # An interrupted run has left its mark.
+            if outcome.result == "unchanged":  # The target already had the mount, perhaps with another tuning.
+                # An interrupted run has left its mark. With `is_repeated`, the report names the objects that this run writes.
+                if description is not None:
                     copier.is_repeated = True
                 tuning = Copied(tuning_path)
+                # This replaces the target's tuning only if it has nothing but defaults. Any other difference is a failure.
                 copier.put(kind, _tuning(entry), tuning)
                 copier.record(tuning, "settings")
     return mounts

@@ -37,7 +37,8 @@ async def existence(
     if not name:  # A route without a name, such as `config`, always counts as existing.
         return True, ""
     may_read = not path.endswith("/") and reader.permits(mount.path + path, Operation.READ)
-    # The data is None for a missing object, and empty if the read tells nothing.
+    # The data is None if the read finds nothing or fails, and empty if it tells nothing. Even after None, the listings
+    # follow: they give the similar name, and decide whether the object exists.
     data = InnerRead(reader.view, reader.ctx.runtime, mount, path).data() if may_read else {}
     if data:
         return True, ""
@@ -86,6 +87,13 @@ async def _existence_of_used(
             is_static = True
         elif is_there:
             is_dynamic = True
+    # `is_static` and `is_dynamic` tell where the name is listed. Every listing but `static-…` counts as dynamic, even keys.
+    #
+    #     the name is listed                                   result
+    #     nowhere, but a similar one is                        False, and the path with that name
+    #     nowhere, and no similar one is                       None
+    #     only for the other kind, which has a twin route      False, and the twin's path
+    #     in any other way                                     True; the second value then means nothing
     if not (is_static or is_dynamic):
         # The route may take its names from elsewhere, or a listing may be hidden. So only a similar name shows a mistake.
         if near:

@@ -52,6 +52,7 @@ async def owned(
         settings=settings,
         cluster_id=vault.membership.cluster_id,
         head=head,
+        # Whether the settings had this bucket or directory before.
         is_known=archive.store.url() == settings.url,
         is_paused=vault.jobs.is_paused,
         is_secondary=vault.role.is_secondary,
@@ -59,8 +60,11 @@ async def owned(
     )
     if not claim.may_write():
         return None
+    # `newest` is the last segment of the newest history. It differs from `head` only if an emptied archive has begun again
+    # at 1, and its old objects were then copied back. Only a take-over searches for it.
     newest = await archive.newest(head) if head and takes_over else head
     if newest:
+        # `displaces`: the take-over would stop the writer of that segment.
         needs_consent = claim.displaces(newest) and not is_forced
         if needs_consent and await _has_working_primary(vault, archive, settings, newest):
             raise InvalidRequest(WORKING_PRIMARY)
@@ -77,6 +81,7 @@ async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> se
     with contextlib.suppress(Corrupt):
         if head := await archive.head():
             newest = await archive.newest(head.header)
+            # Backwards, down to the first segment that names the newest base. Keyrings of None mean that they are unchanged.
             numbers = range(newest.number, newest.base.segment - 1, -1)
             async with contextlib.aclosing(download(archive, numbers)) as segments:
                 async for segment in segments:
@@ -95,10 +100,12 @@ async def _has_working_primary(vault: Vault, archive: Archive, settings: Archive
     heartbeat_seconds = PRIMARY_HEARTBEAT_SECONDS if head.stored_generation else HEARTBEAT_SECONDS
     due_seconds = max(heartbeat_seconds, settings.sync_interval_seconds) + LATE_SECONDS_MAX
     age_seconds = (vault.store.wall_ns() - head.until_ns) / 1e9
-    if head.is_claim and not head.is_reset:  # A promoted cluster is uploading its first base.
+    # The last segment is a claim without a base of its own: a promoted cluster is still uploading its first base.
+    if head.is_claim and not head.is_reset:
         return True
     if age_seconds > due_seconds + CLOCK_ERROR_SECONDS_MAX or not await _is_of_a_primary(archive, head):
         return False
+    # With the longer heartbeat, or a sync interval above a primary's heartbeat, the wait would be too long for a request.
     if due_seconds > PRIMARY_HEARTBEAT_SECONDS + LATE_SECONDS_MAX:
         return age_seconds < due_seconds
     # Higher numbers can exist already, such as old objects that were copied back. So only a change of them shows a writer.

@@ -31,9 +31,9 @@ async def test_each_folder_of_a_deep_path_is_judged_in_a_step_of_its_own(route, 
     deep, steps = "a/" * 40, [0]
     known_folder, run = Visibility._known_folder, Slices.run
 
-    def counted(*arguments):
+    def counted(*arguments, **named):
         steps[-1] += 1
-        return known_folder(*arguments)
+        return known_folder(*arguments, **named)
 
     def run_counted(slices, work):
         return run(slices, (steps.append(0) for _ in work))

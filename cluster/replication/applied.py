@@ -6,7 +6,7 @@ replaces the state, and calls `skip` and `release`.
 
 Rules enforced here:
 
-* The state and the log must overlap; otherwise they are not of the same node and time.
+* The state and the log must overlap; otherwise they are from different nodes or times.
 * An entry counts as applied only after the state machine has accepted it.
 * An impossible membership change has no effect, on every node alike; but its entry still uses its index.
 * A leader that is removed resigns first, while its peers still accept its messages.
@@ -93,7 +93,9 @@ class AppliedLog:
 
     @property
     def log_index(self) -> int:
-        """The lowest index that a new state may have: it is not older than this one, and the log has all later entries."""
+        """The lowest index that a new state may have."""
+        # The new state must not be older than the applied one, and the log must have all entries after it. If the state was
+        # lost, `index` is 0, so only the start of the log counts.
         return max(self.index, self._store.first_index - 1)
 
     def reload(self) -> None:
@@ -151,7 +153,7 @@ class AppliedLog:
         self._raft.log.is_held = self._is_held or self.has_lost_state
 
     def can_skip_to(self, committed: LogPosition) -> bool:
-        """Tell whether a state at a committed entry is not older than this one, and the durable log has that entry."""
+        """Tell whether a new state may end at a committed entry: it is in the durable log, from `log_index` on."""
         raft_log = self._raft.log
         # `unstable` is the part of the log that is not durable yet: the entries from `offset` on, and perhaps a snapshot.
         return (

@@ -80,6 +80,7 @@ def _dispatch(words: list[str]) -> int:
 
 
 def _runs_on(platform: str, name: str) -> bool:
+    # `NEEDS_LINUX` has the server too, but it also runs on macOS, for development.
     if name == "server" and platform == "darwin":
         return True
     return name not in NEEDS_LINUX or platform.startswith("linux")
@@ -122,6 +123,7 @@ def _run(declared: Command, words: list[str]) -> int:
         return shown.exit_code
     except CommandError as error:
         _report(str(error))
+        # A command may declare another code than 1 for wrong usage and local errors, as `kv diff` does.
         return declared.usage_exit_code if error.exit_code == EXIT_LOCAL else error.exit_code
     except TextError as error:
         _report(f"Error reading {error}")

@@ -84,11 +84,11 @@ def new_lease(
         raise InvalidRequest(LAST_USE)
     now_ns = view.now_ns
     parameters = _parameters(options, options.granted_seconds)
-    granted = lifetime(parameters, mount, created_ns=now_ns, now_ns=now_ns)
+    life = lifetime(parameters, mount, created_ns=now_ns, now_ns=now_ns)
     # A batch token has no lease whose expiry would revoke this one, so this one must expire no later than the token.
     if token is not None and token.is_batch and token.expires_ns:
-        expires_ns = min(granted.expires_ns, token.expires_ns)
-        granted = Lifetime((expires_ns - now_ns) // NANOSECONDS, expires_ns, granted.warnings)
+        expires_ns = min(life.expires_ns, token.expires_ns)
+        life = Lifetime((expires_ns - now_ns) // NANOSECONDS, expires_ns, life.warnings)
     holder = ""
     if token is not None:
         holder = token.name or token.parent  # A batch token has no name, so its parent holds the lease.
@@ -96,20 +96,21 @@ def new_lease(
         id=qualified(f"{location.path}/{new_base62(view.random, ID_CHARACTERS)}", view.namespace.id),
         kind=LeaseKind.SECRET,
         issued_ns=now_ns,
-        expires_ns=granted.expires_ns,
+        expires_ns=life.expires_ns,
         token=holder,
         is_renewable=options.is_renewable,
-        ttl_seconds=granted.ttl_seconds,
+        ttl_seconds=life.ttl_seconds,
         max_ttl_seconds=options.max_ttl_seconds,
         mount_uuid=mount.uuid,
         data=msgspec.msgpack.encode(data),
         target=options.target,
         granted_seconds=options.granted_seconds,
     )
-    return record, granted
+    return record, life
 
 
 def _parameters(options: LeaseOptions, granted_seconds: int) -> TokenParameters:
+    # `least` ignores 0, which stands for a limit that is not set.
     longest = least(options.max_ttl_seconds, granted_seconds)
     return TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=longest)
 
@@ -121,6 +122,7 @@ def begin(view: StateView, record: LeaseRecord, request_seconds: float) -> None:
         TooManyRequests: its quota is full.
     """
     leases_of(view).quotas.check_capacity(record.path)
+    # `settles_ns` is the time of the second rollback, in case the request fails.
     record = msgspec.structs.replace(record, settles_ns=settles_after(view.now_ns + int(request_seconds * NANOSECONDS)))
     view.root.area(AREA_PENDING_LEASES).put(last_part(record.id), encrypted(view, record))
 
@@ -218,6 +220,7 @@ def as_returned(record: LeaseRecord, now_ns: int) -> Lease:
 
 def as_held(record: LeaseRecord, increment_seconds: int = 0) -> HeldLease:
     """Return a lease in the form for its engine."""
+    # "Held" means here that the engine has the lease. It has nothing to do with the token that holds it.
     return HeldLease(
         id=record.id,
         issued_ns=record.issued_ns,
@@ -238,7 +241,8 @@ def revoke(view: StateView, record: LeaseRecord) -> None:
     if record.is_revoking:
         return
     leases = leases_of(view)
-    # The lease stops being active, but its record stays until the job has revoked the secret.
+    # `remove` deletes the record and takes the lease out of the schedule of expiries. `keep` then stores only the record
+    # again, which stays until the job has revoked the secret.
     leases.remove(record.id)
     revoking = msgspec.structs.replace(record, is_revoking=True, expires_ns=min(record.expires_ns, view.now_ns))
     leases.keep(revoking)
@@ -267,11 +271,11 @@ def revoke_held(view: StateView, token: str, limit: int) -> int:
     names, _ = held.directory.list_piece(token, limit=limit)
     for name in names:
         lease_id = (held.get(f"{token}/{name}") or b"").decode()
-        owner = view.view_of_id(lease_id)  # the lease's namespace
-        if owner is not None and owner.is_sealed:  # The lease is revoked once its namespace is unsealed.
-            postpone(owner, lease_id)
-        elif owner is not None and (record := leases_of(owner).lookup(lease_id)) is not None:
-            revoke(owner, record)
+        lease_view = view.view_of_id(lease_id)  # None if the lease's namespace is gone
+        if lease_view is not None and lease_view.is_sealed:  # The lease is revoked once its namespace is unsealed.
+            postpone(lease_view, lease_id)
+        elif lease_view is not None and (record := leases_of(lease_view).lookup(lease_id)) is not None:
+            revoke(lease_view, record)
         held.delete(f"{token}/{name}")
     return len(names)
 
@@ -331,8 +335,9 @@ def _detach_from_token(view: StateView, record: LeaseRecord) -> None:
 
 
 def _held(view: StateView, record: LeaseRecord) -> Records:
-    owner = view.above(namespace_id_in(record.token)) if view.namespace.id else view
-    return owner.area(AREA_HELD)
+    # `view` has the lease's namespace. The token's is the same or an ancestor; the root namespace, without an id, has none.
+    token_view = view.above(namespace_id_in(record.token)) if view.namespace.id else view
+    return token_view.area(AREA_HELD)
 
 
 def last_part(lease_id: str) -> str:

@@ -175,10 +175,13 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
             ctx.advise(ELSEWHERE)
             return
         settings = settings_of(ctx, held)
+        # The two logins below decide what is stored:
+        #   the connection still logs in    nothing
+        #   `change.next` is proven         it becomes the password; a pending password stays, a displaced one is dropped
+        #   neither, or no response         `change.next` is stored as displaced, unless that would overwrite a third password
         is_proven = False
         is_displaced = self._state(ctx) is State.DISPLACED
         pending = "" if is_displaced else held.next_password
-        # An error or a timeout of these logins only leaves the new password unproven.
         with suppress(RequestError, OSError), within(min(PROBE_SECONDS_MAX, seconds_left() / 4)):
             # The connection may still work, because a pooler can lead from the same address to another server.
             if await _connects(settings):
@@ -197,7 +200,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
             if is_proven:
                 self._store(step, password=change.next, next_password=pending)
                 self.emit(step)
-            elif held.next_password in {"", change.current}:  # Any other second password is not overwritten.
+            elif held.next_password in {"", change.current}:
                 self._displace(step, change.next)
             step.advise(FOLLOWS if is_proven else UNREACHED)
 
@@ -287,6 +290,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
         # The new login may have failed only because the mount's pool holds all the connections that the account can have.
         # So the pool is asked which password is valid.
         with suppress(NotReached):
+            # `verify` returns the stored password that logs in.
             return await call(ctx, self._name, "verify", lambda db: db.verify()) == password
         return False
 
@@ -322,7 +326,8 @@ class StaticPassword(_SharedPassword):
 
     def save(self, step: MountContext, role: StaticRole) -> None:
         """Store the role, and schedule its task."""
-        # The write may have corrected the cause of a denied login. So `Doubt.DENIED` becomes `UNTRIED`; `NONE` stays.
+        # While the doubt is `DENIED`, rotations try no login. This write may have corrected the cause, so `min` lowers
+        # `DENIED` to `UNTRIED`, and the next rotation tries again. `NONE` stays.
         step.storage.put(STATIC_ROLES.path(self._name), structs.replace(role, doubt=min(role.doubt, Doubt.UNTRIED)))
         self.schedule(step)
 
@@ -338,7 +343,8 @@ class StaticPassword(_SharedPassword):
             return Passwords()
         # Each load updates the target, because a write can give the role another connection until the lock is held.
         self.target = role.db_name
-        # If the connection has moved to another server since the last rotation, the old password must not be tried there.
+        # If the connection has moved to another server since the last rotation, an unfinished rotation must not try the old
+        # password there. An empty current password tells it so.
         has_moved = role.next_password and RootPassword(role.db_name).has_moved(ctx, role.rotated_ns)
         return Passwords("" if has_moved else role.password, role.next_password, role.doubt)
 
@@ -355,12 +361,14 @@ class StaticPassword(_SharedPassword):
     async def rotate_locked(self, ctx: MountContext) -> None:
         role = self._role(ctx)
         self.target = role.db_name
+        # `rotated_ns` is 0 until a role is complete, so this is the rotation that creates it.
         if not role.rotated_ns:
             self.event = "database/static-creds-create"
         await super().rotate_locked(ctx)
 
     @override
     async def prepare(self, ctx: MountContext) -> None:
+        # This raises if the connection is gone, or does not allow this role.
         connection_of(ctx, self.target, self._name)
         await _reach(ctx, self.target)
 
@@ -387,6 +395,7 @@ class StaticPassword(_SharedPassword):
     async def set_password(self, ctx: MountContext, password: str) -> None:
         role = self._role(ctx)
         connection = stored_connection(ctx, role.db_name)
+        # The role must not change the password of the connection that it uses.
         await check_not_own(ctx, role, connection, connection)
         if not is_allowed(connection, self._name):
             raise InvalidRequest(f'"{self._name}" is not an allowed role')
@@ -468,12 +477,14 @@ async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None,
     if connection is None:
         return
     if has_same_user(role, used, connection):
-        # Only the database can tell that the same name is another account. If it cannot be asked, the role is rejected.
+        # In MySQL, the same name with another host is another account, a *namesake*. The role is accepted only if the
+        # database confirms that its statements change nothing but namesakes. If it cannot be asked, the role is rejected.
         with suppress(RequestError, OSError):
             async with aclosing(open_plugin(settings_of(ctx, connection))) as opened, asyncio.timeout(seconds_left()):
                 if await opened.changes_namesake(role.rotation_statements):
                     return
         raise own_account_error("username")
+    # The user or the servers differ. With `connection` in both places, the servers match, so only the user is compared.
     if used and used.plugin == connection.plugin and has_same_user(role, connection, connection):
         ctx.advise("a connection has this user at another address; if that is the same server, this role locks it out")
 
@@ -482,6 +493,7 @@ def has_same_user(role: StaticRole, used: Connection | None, connection: Connect
     """Tell whether a role, through the connection `used`, has the user name and a server of `connection`."""
     if used is None:
         return False
+    # These are the user names whose passwords a rotation of the role may change.
     names = plugin_or_base(used).changed_accounts(role.username, role.rotation_statements)
     url = unquote(str(connection.details.get("connection_url")))
     mentions_user = any(name == connection.username or name in url for name in names)

@@ -177,6 +177,7 @@ class CryptOperations(Engine):
             return None
         return keyset.find(ctx, name) is not None
 
+    # With `only_creates`, a request counts as a write only if `exists` finds no key. Otherwise any node serves it.
     @operation("encrypt/{name}", update=Encrypt, only_creates=True)
     def encrypt(self, ctx: MountContext, name: str, body: Encrypt) -> Response | Later:
         """Encrypt a value, or a batch of them. A missing key is created, unless the mount has `disable_upsert`."""

@@ -75,6 +75,7 @@ class WriteConfig(TokenFields):
 
 def changed(before: Config, sent: WriteConfig) -> Config:
     """Return the configuration after a write, or raise `InvalidRequest`."""
+    # This copies each sent field to the stored field of the same name; an omitted one keeps its value.
     config = overwritten(before, sent)
     # The older name of a field counts only if the write lacks the current name.
     name = config.org_name.strip()
@@ -107,6 +108,7 @@ def changed(before: Config, sent: WriteConfig) -> Config:
 
 def described(config: Config) -> dict[str, object]:
     """Return the configuration for a read. As in Vault, `base_url` and `production` are missing unless they are set."""
+    # `shown_fields` returns all fields except the named secret, "api_token".
     fields = shown_fields(config, "api_token") | {"organization": config.org_name}
     unset = {name for name in ("base_url", "production") if fields.get(name) in {"", None}}
     return {name: value for name, value in sorted(fields.items()) if name not in unset}

@@ -103,6 +103,7 @@ class Access(Struct, frozen=True, array_like=True):
         It is never the mount's custom endpoint, which may be reachable only from this server.
         """
         configured = self.credentials.token_uri if self.credentials else ""
+        # `token_address(None)` is the address from `custom_endpoint`, if that has the service oauth2.
         return TOKEN_ADDRESS if configured in ("", self.token_address(None)) else configured
 
 

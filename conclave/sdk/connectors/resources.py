@@ -124,7 +124,8 @@ class ResourcePool:
 
     def close(self, mount_uuid: str = "") -> None:
         """Close the resources of a mount, or all of them."""
-        # A node that stops has cancelled the tasks that waited for earlier closings, so it needs a new one.
+        # For each closing, a spawned task waits (`_close_when_unused`). A node that stops has cancelled those tasks, so a new
+        # one waits for the closings that are still in progress.
         if self._closing and not mount_uuid:
             self._spawn(_wait_until_closed(set(self._closing)))
         for key in [key for key in self._opened if mount_uuid in ("", key[0])]:

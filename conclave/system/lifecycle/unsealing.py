@@ -11,7 +11,7 @@ This module checks whether unsealing is possible, and passes each change of the 
 * `Founding` initializes a new cluster, and `Joiner` joins an existing one.
 
 The unseal key exists in memory only while it is created, split, restored or used. A sealed node can only read the three
-*clear records* of `storage/barrier/seal.py`. The messages are those of a real server. Source: Vault's page "Seal/Unseal".
+*clear records* of `storage/barrier/seal.py`. The messages are those of Vault. Source: Vault's page "Seal/Unseal".
 """
 
 import contextlib
@@ -117,10 +117,13 @@ class Unsealing:
 
     def _clear_record_changed(self, _index: int, key: bytes) -> None:
         """Handle a change of a record that a sealed node can read: a state has arrived, or the keyring was rotated."""
+        # `Opening` may be waiting for these records, and an automatic seal makes its next attempt now.
         self._opening.state_changed()
         self._unsealer.automatic.wake()
         if key == SEAL_CONFIG_KEY:
+            # The node has a state, so its health no longer reports that it cannot join.
             self._joiner.clear_fault()
+            # This discards the entered shares if they belong to an old unseal key.
             self._unsealer.seal_config_changed()
         if key == KEYRING_KEY:
             self._root_key_rotation.keyring_changed()

@@ -63,6 +63,8 @@ class Form:
         widgets: Mapping[str, Widget] | None = None,
         is_blind: bool = False,
     ) -> None:
+        # With its known default, an optional boolean is a checkbox. Without a default or a saved value, it is a select,
+        # which can stay unset.
         if not is_blind:
             fields = map(wording.with_default, fields)
         fields = list(fields)
@@ -129,6 +131,7 @@ class Form:
             control.fill(ctx.form)
         if CANCELLED in ctx.form:
             return None
+        # `fill` sets `rival` to the text that somebody else has saved, if the person has changed that field too.
         has_conflict = any(control.rival is not None for control in self.controls.values())
         if has_conflict:
             self.error = "somebody else has changed this while you were editing. Your input is kept, and is not saved"
@@ -142,6 +145,7 @@ class Form:
             except InvalidRequest as error:
                 self.reject(error, name)
                 continue
+            # None means that the field is not sent. But a required checkbox is always sent, even if it is unchanged.
             if value is not None:
                 values[name] = value
             elif control.field.is_required and control.widget is Widget.CHECKBOX:
@@ -152,7 +156,11 @@ class Form:
 
     def _keeps(self, control: Control) -> bool:
         """Whether the write is to keep a stored secret that the form cannot send back."""
-        # A field with a `redaction` has a placeholder for the secret in its text, so a change need not replace the secret.
+        # The secret is kept if all of these hold:
+        # * The API can keep it (`can_keep`), and the write would otherwise lose it: the control has a `waiver`.
+        # * The person has neither ticked the waiver nor typed a new secret. A field with a `redaction` has a placeholder for
+        #   the secret in its text, so changing that text does not count.
+        # * No field that decides who receives the secret has changed.
         is_replaced = control.is_waived or (control.is_changed and control.field.redaction is None)
         return control.can_keep and bool(control.waiver) and not (is_replaced or self._moved_by(control))
 
@@ -171,6 +179,7 @@ class Form:
         for name, control in self.controls.items():
             if control.field.refers_to and values.get(name):
                 try:
+                    # A reference has an `id_key` if the API takes ids. Otherwise it takes names, and unknown ones only warn.
                     if control.field.refers_to.id_key:
                         values[name] = await references.ids_of(ctx, path or ctx.path, control, values[name])
                     else:

@@ -35,6 +35,7 @@ READS_MAX: Final = 50
 ANYBODY: Final = Reference(ENTITIES.lists, is_checked=False, name_key="name")
 """For the routes of `sys/access/`. Offers the entities and the users, and also takes a role that has never logged in."""
 _SEARCHABLE: Final = (ENTITIES, ANYBODY, GROUPS)
+# An entity with a generated name, such as "entity_1", is shown by a *login*: a user's name with its auth method.
 _LOGIN: Final = re.compile(
     r"""
     (?P<user> .+ ) [ ] \( [^()]+ \)               # "alice (ldap)"
@@ -131,6 +132,7 @@ async def options_for(ctx: PageContext, path: str, reference: Reference, texts: 
         return options
     found: list[Option] = []
     for name in _searched_names(texts):
+        # With `whole`, the search matches only a whole name or alias.
         found += await options_of(ctx, path, reference, OPTIONS_MAX, search=name, whole="true") or ()
     return found
 
@@ -158,6 +160,7 @@ async def options_of(
         query: further fields for the LIST request, such as `search`.
     """
     options = []
+    # `ANYBODY` has the lists of `ENTITIES`, so here and in `_option` a comparison of `lists` covers both.
     query |= {"limit": str(limit or ""), "display_names": "true" if reference.lists == ENTITIES.lists else ""}
     for folder in await _folders(ctx, path, reference):
         listed = await _listed(ctx, folder, query)
@@ -223,6 +226,7 @@ def _option(reference: Reference, key: str, info: Mapping[str, Any]) -> Option:
     if info.get("alias"):  # An external group has a single one.
         aliases = [info["alias"]]
     logins = dict.fromkeys(filter(None, map(login_name, aliases)))
+    # An empty `name_key` or `id_key` finds nothing in `info`, so the list's key serves as the name or the id.
     name = info.get(reference.name_key) or key
     shown = filters.known_as(info) if is_entity else name
     return Option(
@@ -362,6 +366,7 @@ async def _read_each(
     with suppress(RequestError):
         for each in await _allowed(ctx, list(paths), "read"):
             try:
+                # The page does not show this record. `masked` keeps reports from counting the read as a use.
                 records[paths[each]] = await ctx.api.masked().read(each)
             except NotFound:
                 records[paths[each]] = None

@@ -64,6 +64,7 @@ _PLACEHOLDER: Final = re.compile(r"\{\{(username|password)\}\}")
 _X509: Final = "MONGODB-X509"
 _MECHANISMS: Final = ("SCRAM-SHA-256", "SCRAM-SHA-1", "PLAIN", _X509)
 _FILES: Final = frozenset({"tlscafile", "tlscertificatekeyfile", "tlscrlfile"})
+# A client certificate and its key, in two files. The driver takes only one file with both, so `mongodb.py` joins them.
 _FILE_PAIR: Final = ("tlscertificatefile", "tlsprivatekeyfile")
 _KEY_PASSWORD: Final = "tlscertificatekeyfilepassword"  # noqa: S105  # an option
 _INSECURE: Final = frozenset({"tlsinsecure", "tlsallowinvalidcertificates", "tlsallowinvalidhostnames"})
@@ -157,7 +158,11 @@ def address_of(settings: Settings) -> Address:
     logins = _logins(url["login"] or "", settings)
     first_login = next(iter(logins))
     has_certificate = "tlscertificatekeyfile" in pem_options
-    if settings.is_static:  # The account of a static role logs in with its password, at its own database.
+    # The first case that applies decides how the driver logs in:
+    #   the account of a static role                          with its password, at `database`
+    #   the field `tls_certificate_key`, no password login    with that certificate (X.509)
+    #   any other                                             as the address says, which may also be X.509
+    if settings.is_static:
         options |= {"authmechanism": "DEFAULT", "authsource": database}
     elif has_certificate and not _uses_password(first_login, options):
         options |= {"authmechanism": _X509, "authsource": "$external"}
@@ -205,11 +210,12 @@ def _certificate_files(given: dict[str, str]) -> list[str]:
 
 
 def _uses_password(login: Login, options: dict[str, Any]) -> bool:
-    """Tell whether a client certificate only serves TLS. A name with `=` is a certificate's subject."""
+    """Tell whether the login is by password, so that a client certificate only serves TLS."""
     if not (login.username and login.password):
         return False
     if mechanism := options.get("authmechanism"):
         return bool(mechanism != _X509)
+    # A name with "=", such as "CN=app", is the subject of a certificate. "$external" is the database of such accounts.
     return "=" not in login.username and options.get("authsource") != "$external"
 
 
@@ -314,6 +320,7 @@ def _timeouts(settings: Settings, given: dict[str, str]) -> dict[str, int]:
         if not milliseconds:
             milliseconds = _count(given.get(option), f"{option} must be a number")
         if not milliseconds:
+            # `is_new` means that a request is writing this connection.
             is_verifying = settings.is_new and field == "server_selection_timeout"
             milliseconds = VERIFY_MILLISECONDS if is_verifying else default
         found[option] = min(milliseconds, TIMEOUT_MILLISECONDS_MAX)
@@ -355,6 +362,7 @@ def _logins(login: str, settings: Settings) -> dict[Login, str]:
     else:
         readings = (str, unquote)
     for read in readings:
+        # There are two passwords while either may be the valid one, as during a rotation.
         for password in settings.passwords:
             values = {"username": read(settings.username), "password": read(password)}
             name, _, secret = login.partition(":")

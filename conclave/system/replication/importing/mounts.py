@@ -56,6 +56,7 @@ def import_mounts(namespace: NamespaceImport, obstacles: Obstacles) -> None:
             counted_as = "" if path in FIXED_PATHS else kind  # The report does not count the mounts that always exist.
             with namespace.item(path, counted_as, entry):
                 _import_mount(namespace, _mount_of(entry, path, namespace.view.now_ns), entry, obstacles)
+            # The mount was unsupported, invalid or had an obstacle. The import of tokens looks such mounts up.
             if path not in namespace.mounts and path != SYSTEM_PATH:
                 namespace.skipped_mounts[path] = entry
 
@@ -102,6 +103,7 @@ def _mount_of(entry: Record, path: str, now_ns: int) -> Mount:
         lockout=None if config.get("user_lockout_config") is None else _lockout_of(config.child("user_lockout_config")),
         trim_request_trailing_slashes=path not in FIXED_PATHS and config.flag("trim_request_trailing_slashes"),
         identity_token_key=config.text("identity_token_key"),
+        # Only a mount of kv's old type name, "generic", needs this mark to be served as version 2.
         is_versioned=kind == GENERIC and options.get("version") == "2",
     )
     return structs.replace(mount, **{name: config.texts(name) for name in _LISTS})
@@ -119,6 +121,7 @@ def _lockout_of(config: Record) -> LockoutSettings:
 def _import_mount(namespace: NamespaceImport, mount: Mount, entry: Record, obstacles: Obstacles) -> None:
     view = namespace.view
     table = MountTable(view.area(AREA_MOUNTS))
+    # Of `sys/`, only the mount's settings are imported here. It gets no engine, and so no `MountImport`.
     engine = None if mount.path == SYSTEM_PATH else _engine_of(namespace, mount, entry)
     built_in = table.at(mount.path) if mount.path in FIXED_PATHS else None
     if built_in:
@@ -130,6 +133,7 @@ def _import_mount(namespace: NamespaceImport, mount: Mount, entry: Record, obsta
         obstacles.add(obstacle)
         return
     else:
+        # There is no obstacle, so a mount at this path is empty.
         if table.remove(mount.path):
             namespace.run.report.note(namespace.path + mount.path, "it replaces an empty mount of this cluster")
         table.enable(mount, view.router)
@@ -182,6 +186,7 @@ def _is_external(root: Source, mount: Mount, entry: Record) -> bool:
 def _obstacle_of(view: StateView, mount: Mount) -> str:
     """Return what the cluster has in the way of a mount, or "". An empty mount at the same path is no obstacle."""
     table = MountTable(view.area(AREA_MOUNTS))
+    # `in_the_way` finds a mount above, below or at the path.
     conflicting_path = view.router.in_the_way(mount.path) or mount.path
     if other := table.at(conflicting_path):
         if other.path != mount.path or not _is_empty(view, other):

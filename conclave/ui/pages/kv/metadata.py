@@ -38,14 +38,15 @@ async def show_metadata(ctx: PageContext, name: str) -> Response:
     if is_folder(name):
         return await folder_page(ctx, name)
     secret = await open_secret(ctx, name)
+    # The open page is updated when the secret changes.
     secret.store.follow(name)
     may_read = secret.may.read_metadata  # This is taken first, because a denial in `metadata` clears the right.
     metadata = await secret.metadata()
     if not metadata and await is_only_folder(secret):
         return ctx.redirect(secret.store.url(f"{name}/"))
+    # Without metadata, only a token that may edit but not read gets the page. Any other gets an error page.
     if not metadata and (may_read or not _may_edit(secret)):
-        # There is nothing to show. Unlike `secret.metadata`, this read raises, and its error page tells whether the secret or
-        # a policy's rule is missing.
+        # Unlike `secret.metadata`, this read raises, and its error tells whether the secret or a policy's rule is missing.
         metadata = await ctx.api.read(secret.path("metadata"))
     return ctx.render("kv/metadata.html", secret=secret, metadata=metadata, can_edit=_may_edit(secret))
 
@@ -90,6 +91,7 @@ async def save_metadata(ctx: PageContext, name: str) -> Response:
     reply = await form.send(ctx, secret.path("metadata"), values, "PATCH" if is_patch else "POST")
     if reply is None:
         return _render(secret, form, rows, saved, status=form.status)
+    # A patch of a missing secret responds with this status, and raises no error.
     if reply.status == 404:
         raise NotFound("there is no such secret")
     return ctx.redirect(secret.url("metadata"), "The metadata is saved.", reply.warnings)

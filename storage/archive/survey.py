@@ -2,7 +2,7 @@
 
 `segment.py` explains the objects: *bases*, which are snapshots, and numbered *segments* of the log, which a *replay* applies
 to a base. A *claim* is a segment by which a cluster took the archive over. A *reset* is a segment whose new base does not
-follow from the earlier entries. *Retention* is the deletion of old objects.
+follow from the earlier entries.
 
 A *period* is a base snapshot with the segments that name it. A segment is *linked* if it has the checksum of the previous
 one, and a *chain* is a run of linked segments. A period is *whole* if its base exists, and a chain leads from the base to its
@@ -162,10 +162,12 @@ class Survey:
     async def _find_chains(self) -> list[_Chain]:
         """Return the chains, newest first. Each step tries one segment as the end of a chain, and then moves down."""
         chains: list[_Chain] = []
+        # `before` returns the next lower segment that is listed and not cold; 0 if there is none.
         number = self.listing.before(NUMBER_MAX)
         while number:
             # Most periods need no request to the store, so nothing else would yield the event loop.
             await asyncio.sleep(0)
+            # Each header lists all claims so far, so the newest one identifies them without a read.
             is_claim = bool(chains) and number in chains[0].end.claims
             if is_claim and precedes_bases(number, self._bases):
                 number = self.listing.before(number)
@@ -176,6 +178,7 @@ class Survey:
                 if not chains:
                     raise
                 self.denials[number] = str(error)
+                # Without the header, only the bases' names tell where this period starts. The rest of it is skipped.
                 period_start = max((it for it in self._base_numbers if it <= number), default=0)
                 number = self.listing.before(period_start)
                 continue
@@ -187,6 +190,8 @@ class Survey:
             later = chains[-1].end.base if chains and chains[-1].reaches_base else None
             chain = await self._check_chain(end, later)
             chains.append(chain)
+            # Segments continue while a base is uploaded, so periods overlap. If a replay starts at 10 (`first_segment`)
+            # and 13 first names the base (`segment`), then 10 to 12 name the previous base, whose period ends at 12.
             number = self.listing.before(max(chain.start, end.base.segment))
         return chains
 
@@ -235,6 +240,7 @@ class Survey:
         Retention asks this before it deletes the segments below `first`. If the archive was emptied and its old objects were
         copied back, such a segment may belong to the newer history, which must stay.
         """
+        # *Retention* is the deletion of old objects.
         kept = self.listing.stamp(first)
         if kept is None:
             return False
@@ -276,6 +282,7 @@ class Survey:
         """
         listing = self.listing
         start = max(end.base.first_segment, listing.run_start(end.number))
+        # The links of a trusted chain are not read. One that is already known to be broken still ends it.
         is_trusted = self._was_replayed(end, later) or listing.has_cold(start, end.number)
         # Walk down from the end. Each round moves `start` up to the highest broken link, finds the highest link that is not
         # checked yet, and reads a few segments below it. `last_with` returns 0 if no segment of a range has such a link.
@@ -285,6 +292,8 @@ class Survey:
             unchecked = listing.last_with(start + 1, unchecked, Link.UNREAD, Link.CHANGED)
             if is_trusted or not unchecked or self._reads_left <= 0:
                 return start
+            # To check a link, the previous segment is read, too. So the range begins at a segment whose own link is not
+            # checked here. If 40 is good, and 41 to 43 are unread, it is 40 to 43.
             checked = listing.last_with(start, unchecked, Link.GOOD)
             lowest = max(start, checked, unchecked + 1 - READS_AT_ONCE)
             await self._read_links(range(lowest, unchecked + 1))
@@ -316,6 +325,7 @@ class Survey:
 
     async def _header(self, number: int) -> Header | None:
         if number not in self._known:
+            # A bad segment costs one read of the budget. An intact one costs only what `_read` charges for its size.
             self._known |= await self._read([number])
             if self._known[number].header is None:
                 self._reads_left -= 1
@@ -333,14 +343,16 @@ class Survey:
 
     async def _has_base(self, base: Base) -> bool:
         stamp = self._bases.get(base.name)
-        naming = self.listing.stamp(base.segment)  # of the first segment that names the base
-        if stamp is None or naming is None or stamp.size_bytes != base.size_bytes:
+        segment_stamp = self.listing.stamp(base.segment)  # of the first segment that names the base
+        if stamp is None or segment_stamp is None or stamp.size_bytes != base.size_bytes:
             return False
         if stamp.is_cold:
             return True
         # A base that was stored before the first segment that names it is presumed intact, and is not read.
-        presumed = stamp if stamp.stored_ns <= naming.stored_ns else None
+        presumed = stamp if stamp.stored_ns <= segment_stamp.stored_ns else None
         check = self._read_bases.setdefault(base.name, _BaseCheck(presumed))
+        # The stamps differ if the base is not presumed intact, was replaced, or was doubted. Without a budget, the last
+        # result stays, and a base that was never read counts as intact.
         if check.stamp != stamp and self._reads_left > 0:
             self._read_bases[base.name] = _BaseCheck(stamp, await self._objects.is_base_intact(base))
             self._reads_left -= 1 + base.size_bytes // READ_BYTES

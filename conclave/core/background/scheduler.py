@@ -172,17 +172,23 @@ class Background:
         self._steps = self._new_steps()
 
     def _new_steps(self) -> tuple[_CleanupStep, ...]:
+        # One item for each kind of work, by priority. `_next_steps` relies on the positions of the first two.
         return (
             _CleanupStep(self._trim, TRIMMED_MAX),  # first, because the others can add events for a long time
             _CleanupStep(self._expire, EXPIRED_MAX),
+            # The remains of revoked tokens, and the leases of revoked prefixes and logins.
             _CleanupStep(_clear, CLEARED_MAX),
+            # The spared leases themselves, once sparing has ended.
             _CleanupStep(self._expire_spared, EXPIRED_MAX),
+            # The secrets below spared leases that are in no external system, and so need not wait.
             _CleanupStep(_walk_spared, EXPIRED_MAX),
             _CleanupStep(self._expire_stepped, EXPIRED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
             _CleanupStep(_finish_disabled_mounts, DISABLED_MOUNTS_MAX),
+            # The records of pending deletions, such as the storage of a disabled mount.
             _CleanupStep(_empty, EMPTIED_MAX),
             _CleanupStep(_rotate, 1),
+            # A record of this release in the version history, when it leads for the first time.
             _CleanupStep(_note_version, 1),
             _CleanupStep(self._sweep, SWEPT_MAX),
             _CleanupStep(self._clean_namespaces, EMPTIED_MAX),
@@ -224,6 +230,7 @@ class Background:
         ):
             scope.defer(overlay.subscribe(prefix, changed))
         try:
+            # Continue the stored count of the records that the active key has encrypted, on which its rotation depends.
             restore_count(self._node.pipeline.view(self._node.store.reading(), keys.barrier, 0), keys)
         except StorageError as error:  # called while this node becomes active, which must not be delayed
             self._node.failure(error)
@@ -239,7 +246,7 @@ class Background:
         if abs(ahead_ns - self._clock_tasks.ahead_ns) >= CHANGE_NS_MIN:
             self._clock_tasks = ClockTasks(ahead_ns)
             self.wake()
-        elif self._clock_tasks.is_waiting:
+        elif self._clock_tasks.is_waiting:  # The round has paused for an engine that was being imported.
             self.wake()
 
     def _lease_changed(self, _index: int, key: bytes) -> None:
@@ -293,11 +300,12 @@ class Background:
                 result = await self._run_step(step, scope)
             except StorageError as error:
                 step.failed(error)
-                return True
+                return True  # The next call tries a smaller step, skips the item, or turns to other work.
             if result is not _StepResult.NOTHING_DUE:
                 step.succeeded()
                 return result is _StepResult.DONE
-        failures = [step.begin_again() for step in self._steps]  # All steps begin again before a failure is raised.
+        # Each kind of work is finished or has given up. All of them begin again before a failure is raised.
+        failures = [step.begin_again() for step in self._steps]
         for failure in failures:
             if failure is not None:
                 raise failure
@@ -327,6 +335,7 @@ class Background:
         return _StepResult.DONE if proposal is ProposalResult.COMMITTED else _StepResult.NOT_COMMITTED
 
     def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
+        # While the leader is busy with reads, the throttle lowers the size, and `_run` pauses between the steps.
         size = self._throttle.share(size, view.now_ns)
         if until_ns := self._spared_until_ns():
             count = expire_or_spare(view, size, skip, until_ns)
@@ -346,6 +355,7 @@ class Background:
         return 0 if skip else self._trimming.step(view, size)
 
     def _sweep(self, view: StateView, _keys: Keys, size: int, _skip: int) -> int:
+        # The sweeper and the cleanup of namespaces need no `skip`: they advance their cursors before they process a record.
         return self._sweeper.step(view, size)
 
     def _clean_namespaces(self, view: StateView, _keys: Keys, size: int, _skip: int) -> int:
@@ -367,6 +377,7 @@ class Background:
             return RETRY_SECONDS
         now_ns = node.store.now_ns()
         # Like the steps, this view includes uncommitted writes. Work that such a write has done must not count as due.
+        # The view is only read. `may_share` keeps it from closing a log entry that is still collecting small writes.
         view = node.pipeline.view(node.store.writing(may_share=True), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
         due_ns = (

@@ -74,6 +74,8 @@ class Planner:
         self._opened = Works.IN_ROOT  # the last argument of `open`, which `add_system` applies again
         self._caches = caches
         self._metrics = metrics
+        # The paths at which some operation works on a sealed node. Each has all its operations, also those that need keys,
+        # so that `plan_sealed` can tell these from unsupported ones.
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._before_init: dict[tuple[str, Operation], Declaration] = {}
 
@@ -95,8 +97,11 @@ class Planner:
             if is_open and not (request.needs_token or request.namespace):
                 return structs.replace(self.plan(request, root), is_authenticated=False), request, root
         if not request.namespace:
-            # Most requests belong to the root namespace, so it is tried first. A plan that `may_leave` that namespace is
-            # still right if its path has a mount, and the token or lease that the request is about names no namespace.
+            # Most requests belong to the root namespace, so it is tried first. `may_leave` marks the two kinds of request
+            # that can belong to another namespace even without a header:
+            #
+            #   the path matches no mount                      it may start with a namespace's name, so `locate` decides
+            #   a token or lease decides, as for lookup-self   the plan is right unless `target_id` finds a namespace's id
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
                 return plan, _as_planned(request, plan), root
@@ -121,8 +126,10 @@ class Planner:
             plan = self._plan_like_another(request, view)
             if BUDGET.admits():  # When the caches are full, only a random share of the plans is kept.
                 self._caches.keep_plan(key, view, plan)
+        # A plan without a declaration is normalised, too, if its path has a route for another operation.
         if plan.declaration is None or plan.declaration.spellings:
             plan = _normalized(plan, request, view)
+        # `needs_token` comes from a listener that requires a token even for the open paths.
         if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
         if request.wrap_ttl_seconds or request.is_for_leader:
@@ -209,9 +216,11 @@ class Planner:
             RequestError: its mount no longer exists, or its namespace or cluster no longer serves requests.
         """
         plan, _, view = self.route(request, root)
+        # A rejection without a mount comes from the cluster or the namespace, or means that nothing is mounted there now.
         if plan.rejection is not None and plan.location.mount is None:
             raise Unavailable(DEMOTED) if self.is_secondary else plan.rejection()
         mount = before.location.mount
+        # Another mount may have taken the path meanwhile.
         if mount is not None and (plan.location.mount is None or plan.location.mount.uuid != mount.uuid):
             raise no_handler(request.path)
         return plan, view
@@ -328,6 +337,7 @@ def _normalized(plan: Plan, request: Request, view: StateView) -> Plan:
     if engine is None or match is None or not match.declaration.spellings:
         return plan
     normal = normal_of(view, location, match, request.typed_path)
+    # `normal_of` returns the same `location` object if the path was already normal.
     if normal.location is not location:
         again = match_of(engine, normal.location.relative_path, request.operation)
         # Policies judge the normal path. If that path belongs to another route, the rules for that route would permit

@@ -4,8 +4,7 @@
 * A *dynamic role* creates entries for each lease, and deletes them at its end (`dynamic_roles.py`).
 * A *library* lends existing accounts to one client at a time. Each *loan* has a lease (`library.py`).
 
-`ROOT_ROTATION` rotates the password of the engine's own account. `Engine` in `sdk/engine/base.py` explains the class
-attributes.
+`ROOT_ROTATION` rotates the password of the engine's own account.
 """
 
 from typing import override
@@ -39,23 +38,32 @@ from conclave.sdk.formats import NANOSECONDS
 class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, LibraryOperations):
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
+    # `Engine` in `sdk/engine/base.py` has the details of these attributes.
     type = "ldap"
+    # `access grant` offers the level `use` on a role, which permits reading its credentials.
     grantable = (
         usable("role/{name...}", {"creds/{name}": "read"}),
         usable("static-role/{name...}", {"static-cred/{name}": "read"}),
     )
+    # A check-in only uses the mount, so it does not stop a deletion of the mount that waits for an approval.
     transient_writes = ("*/check-in",)
+    # If one of these requests waits for an approval, it runs only if its role or library is unchanged.
     subjects = (
         Subject("creds/{name...}", role="role/"),
         Subject("static-cred/{name...}", role="static-role/"),
         Subject("library/{name...}/check-out", role="library/"),
     )
+    # Both kinds of role can be read in a loaded snapshot. Only a dynamic role can be copied back from there, because
+    # writing a static role changes an external account.
     recoverable = (Recoverable("role/{name...}"), Recoverable("static-role/{name...}", obstacle=OWNS_ACCOUNT))
+    # Names ignore case: handlers and policies see them in lower case.
     spellings = tuple(
         Spelling(f"{folder}/{{name...}}", str.lower)
         for folder in ("library", "library/manage", "role", "creds", "static-role", "static-cred", "rotate-role")
     )
+    # The objects in `sys/reports`. `CHECKED` finds the stored ones that this release rejects or reads differently.
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES, *CHECKED)
+    # The objects whose unsafe settings are reported.
     reviewed = (
         Reviewed("config", lambda ctx, path: (ctx.storage.get(path, Config) or Config()).risks()),
         Reviewed(REPORTED_STATIC_ROLES, risks_of_static_role),
@@ -64,6 +72,8 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
     libraries = ("ldap3", "encodings.idna")
+    # The passwords that a snapshot may have in an outdated form: the engine's own, and those of the managed accounts.
+    # A restore reports those that it sets back. `rotated` lets it keep the newer password instead.
     compared = (
         compared_bind(Config, "upndomain"),
         Compared(
@@ -76,10 +86,12 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
             rotated=ROTATED_ACCOUNT,
         ),
     )
+    # The core calls `sweep` for each record in this directory.
     swept = CLAIMS
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
+        # The result decides whether a write needs the capability `create` or `update`. With None, it is always `update`.
         kind, _, name = path.partition("/")
         if kind not in {"config", "static-role", "role", "library"} or name.endswith(("/check-out", "/check-in")):
             return None

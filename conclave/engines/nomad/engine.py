@@ -54,6 +54,7 @@ from conclave.sdk.messages import REQUEST_SECONDS_MAX
 
 HEADER: Final = "X-Nomad-Token"
 DEFAULT_ADDRESS: Final = "http://127.0.0.1:4646"
+# The name of the mount's only connection, by which its leases and its cached client refer to it.
 TARGET: Final = "nomad"
 POLICIES_MAX: Final = 1_000
 REPLICATION_SECONDS: Final = 30
@@ -154,15 +155,20 @@ class Nomad(Engine):
     """ACL tokens of Nomad."""
 
     type = "nomad"
+    # `access grant` offers the level `use` on a role, which permits reading its credentials.
     grantable = (usable("role/{name}", {"creds/{name}": "read"}),)
+    # If a request for a token waits for an approval, it runs only if its role is unchanged.
     subjects = (Subject("creds/{name}", role="role/"),)
+    # A role can be read in a loaded snapshot, and copied back from there.
     recoverable = (Recoverable("role/{name}"),)
     reported = (REPORTED_ROLES,)
     reviewed = (Reviewed("config/access", _risks_of_access),)
+    # A restore reports it if it sets the management token back.
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)
     importer = "conclave.engines.nomad.importing:NomadImporter"
     calls_outside = True
 
+    # A write to a role or to `config/access` needs the capability `create` if the record is missing, otherwise `update`.
     exists = exists_in(ROLES, setting="config/access")
 
     @operation("config/access", update=WriteAccess)
@@ -214,7 +220,9 @@ class Nomad(Engine):
         """Set the lifetimes of tokens. An omitted one stays if it is shorter than the mount's."""
         if stored := ctx.storage.get("config/lease", LeaseTimes):
             lifetimes = {"ttl": stored.ttl_seconds, "max_ttl": stored.max_ttl_seconds}
-            lifted = [] if ctx.request.parameters() else list(lifetimes)  # Terraform resets both with an empty write.
+            # `with_restrictions` fills in the stored values that the write omits, except for those in `lifted`. Terraform
+            # resets both lifetimes with a write that has no fields, so such a write lifts both.
+            lifted = [] if ctx.request.parameters() else list(lifetimes)
             body = with_restrictions(ctx, body, lifetimes, lifted_if_omitted=lifted)
         ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
         return Response()

@@ -176,6 +176,12 @@ class Copier:
     def fetch(self, kind: Kind, outcome: Outcome) -> Fields | None:
         """Return the source's object at the outcome's path."""
         try:
+            # Without an object, the result is None. Whether that is a failure depends on its kind:
+            #
+            #   the source                   member of a collection           single setting
+            #   finds nothing                fails if it is still listed      is not reported
+            #   lacks the operation (405)    fails                            is not reported
+            #   refuses for another reason   fails                            fails
             if (fields := kind.read(self.source, outcome.path)) is not None:
                 return fields
             if kind.is_collection and self.source.is_listed(outcome.path):
@@ -183,6 +189,7 @@ class Copier:
         except Refused as error:
             if kind.is_collection or not error.is_unsupported:
                 outcome.fail(f"The source refuses {error}", error.remedy(BY_HAND))
+        # `explain` only extends the text of a failure or a skip. Without one, it does nothing.
         outcome.explain(kind.consequence)
         return None
 
@@ -212,6 +219,8 @@ class Copier:
             try:
                 self._put(kind, fields, outcome, remarks, is_ours=is_ours)
             except Refused as error:
+                # `_put` sets the result before it writes, so that is undone here. A denial (403) is a failure, since another
+                # token could copy the object. After any other refusal, the object is skipped.
                 outcome.result = ""
                 outcome.is_rejected = not error.is_denied
                 report = outcome.fail if error.is_denied else outcome.skip
@@ -229,8 +238,10 @@ class Copier:
     def _put(self, kind: Kind, fields: Fields, outcome: Copied, remarks: Outcome, *, is_ours: bool) -> None:
         """Compare with the target, write if that is needed and allowed, and read back; raise `Refused` like the target."""
         path = outcome.path
+        # The target computes the `derived` values itself. They are not written, but must come out as on the source.
         derived = {name: fields.get(name) for name in kind.derived}
         found = outcome.stored = kind.read(self.target, path)
+        # `options` are written, but not compared. An example is the `cas` of a policy, with the target's version.
         options = kind.options(found) if kind.options else {}
         settings = settings_of(kind, fields)
         # `fitted` lowers or omits settings until they pass. Here it only checks locally; `write_fitted` asks the target.
@@ -304,9 +315,11 @@ def settings_of(kind: Kind, fields: Fields) -> Fields:
     """Return the body of a write for the result of a read."""
     settings: Fields = {}
     for field in kind.fields:
+        # An ignored field has no effect in Conclave, and a `described` one is no setting.
         if field.is_ignored or field.name in kind.described:
             continue
         value = fields.get(field.read_name or field.name)
+        # Forms do not show a hidden field, such as the older name of another field.
         is_unset = value is None or (field.is_hidden and is_empty(value))
         if not is_unset:
             settings[field.name] = value
@@ -378,6 +391,8 @@ def _built_in(path: str) -> Fields | None:
 
 
 def _has_only_defaults(kind: Kind, path: str, found: Fields) -> bool:
+    # Only a built-in object or a single setting has defaults; somebody has created any other member of a collection.
+    # A field that `_BUILT_IN` does not list is empty by default.
     defaults = _built_in(path)
     if defaults is None and kind.is_collection:
         return False

@@ -58,6 +58,7 @@ class ControlGroupConfig(Struct):
 class ControlGroupOperations:
     """The control groups' part of `sys/`."""
 
+    # The web interface does not offer the paths that start like this among its generated pages (`Engine.unlisted`).
     unlisted = ("control-group/",)
 
     @operation("config/control-group", read=True)
@@ -89,10 +90,13 @@ class ControlGroupOperations:
         """List the ended requests that the client made or was allowed to approve; without paging, the oldest first."""
         return _list(ctx, body, history.accessors(ctx.view), history.find_ended)
 
+    # This route and the next only read. They are updates with the accessor in the body, but `writes=False` lets any
+    # node serve them.
     @operation("control-group/history", update=WhichRequest, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def read_ended_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Show a request that has run, was denied or withdrawn, or has expired; without its data."""
         review = Review(ctx, body.accessor, history.find_ended)
+        # Only the requester, the approvers and the client that has denied it may see an ended request.
         if not review.is_listed:
             raise InvalidRequest("invalid accessor")
         return Response(review.summary())
@@ -101,6 +105,8 @@ class ControlGroupOperations:
     def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Show a request that waits for approval, its approvals, and which keys of a secret it would change."""
         review = Review(ctx, body.accessor)
+        # `is_listed` holds for the requester, the approvers, and a client with `sudo` on `requests/`. `has` checks a
+        # capability at a route below `sys/control-group/`.
         if not (review.is_listed or review.has("update", "request")):
             raise permission_denied()
         data = review.summary() | review.content() | review.effect() | {"request_entity": review.entity()}
@@ -110,6 +116,7 @@ class ControlGroupOperations:
     def approve_request(self, ctx: RequestContext, body: Authorization) -> Response:
         """Approve a request. The client must be in a group that the policy's `control_group` names."""
         review = Review(ctx, body.accessor)
+        # An obstacle holds whatever the groups are: for example, the client is the requester, or has approved already.
         if (obstacle := review.obstacle()) is not None:
             raise obstacle
         if not review.is_member:  # OpenBao reports no error either.
@@ -127,6 +134,7 @@ class ControlGroupOperations:
     def deny_request(self, ctx: RequestContext, body: Denial) -> Response:
         """Deny a request for good, even an approved one that has not run yet."""
         review = Review(ctx, body.accessor)
+        # An approver may deny, and so may a client with `sudo` on `requests/`.
         if not review.may_decide:
             raise PermissionDenied("permission denied: only an approver of this request can deny it")
         if review.held.approval.denial is not None:

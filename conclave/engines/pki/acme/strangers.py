@@ -49,15 +49,18 @@ def admit_order(ctx: MountContext, account: Account, order: Order) -> Account:
     """
     storage = ctx.storage
     usage = Usage.of(order)
+    # The account's own limit comes first, so that an order beyond it displaces no other order.
     limits.check_account(account, usage.open_names)
     if account.group == UNBOUND and _has_earlier_proof(storage, account):
         _promote_account(storage, account)
     is_stranger = account.group == UNBOUND
     if is_stranger:
         _make_room(ctx, usage)
-        account = order.owner(storage) or account  # Making room may have removed orders of this account.
+        # Making room may have removed orders of this account, which changes its record. So the account is read again.
+        account = order.owner(storage) or account
     limits.count(storage, account.group, usage)
     account.open_names += usage.open_names
+    # An order has its own flag, because it stays in the strangers' share if another order promotes its account later.
     order.is_promoted = account.is_promoted
     if is_stranger:
         UNPROVEN_ORDERS.add(storage, order.id)
@@ -69,6 +72,8 @@ def note_proof(ctx: MountContext, account: Account, order: Order) -> None:
     storage = ctx.storage
     if order.group(account) != UNBOUND:
         return
+    # The proof protects the order and its account from displacement in any case. If `PROVEN` is full, they still
+    # count in `UNBOUND`, and `is_promoted` stays False.
     UNPROVEN_ORDERS.discard(storage, order.id)
     order.is_promoted = _promote(storage, Usage.of(order))
     if not account.is_promoted:
@@ -77,6 +82,7 @@ def note_proof(ctx: MountContext, account: Account, order: Order) -> None:
 
 def _has_earlier_proof(storage: Storage, account: Account) -> bool:
     """Whether an account has proved a name without a promotion: in an earlier release, or before its import."""
+    # It also holds if the promotion found `PROVEN` full. A new order then tries again, while the proved one is recent.
     return not UNPROVEN_ACCOUNTS.has(storage, account.id) and any(each.has_proof for each in account.orders(storage))
 
 

@@ -197,6 +197,7 @@ class Giving:
     def _is_crowded(self, ctx: RequestContext) -> bool:
         place = self._object.place
         limit = GRANTS_ON_OBJECT_MAX
+        # The limit is for roles and keys. It does not apply to secrets, which are the kind with folders.
         if self._object.kind.has_folders:
             return False
         return Grants(ctx.view).count_at(place.mount.uuid, self._wish.path.removeprefix(place.start), limit) >= limit
@@ -207,6 +208,7 @@ class Giving:
 
     def _is_same(self, held: Held) -> bool:
         approvers_id = self._approvers.id if self._approvers else ""
+        # A former grant is still stored as a policy of release 0.6.0. It never counts as the same grant.
         return not held.is_former and (held.grant.terms, held.grant.approvers_id) == (self._terms, approvers_id)
 
     def _record(self, ctx: RequestContext, name: str, subject: Subject) -> Grant:
@@ -245,6 +247,7 @@ class Giving:
         """Raise `InvalidRequest` if the subject or the object was deleted since it was found. Its grants have ended then."""
         place = self._object.place
         role = self._grantee.role
+        # The current view of the object's namespace; None if that was deleted.
         home = ctx.view.of(place.view.namespace.id)
         mount = home.router.by_uuid.get(place.mount.uuid) if home else None
         if (
@@ -253,6 +256,7 @@ class Giving:
             or (mount.path, mount.engine_key) != (place.mount.path, place.mount.engine_key)
         ):
             raise InvalidRequest(f"{place.start} was changed meanwhile; try again")
+        # A role or key must exist. A secret or folder may be granted before it does.
         if not self._object.kind.has_folders and InnerRead(home, ctx.runtime, mount, grant.path).data() is None:
             raise InvalidRequest(f"there is no {self._wish.path}")
         # After a role is deleted, its name has another id. The subject's id is empty if its entity or group is gone.
@@ -275,11 +279,13 @@ class Giving:
         # By the words for a rule and its effect: the first and widest path where it applies.
         exceptions: dict[str, str] = {}
         warnings: set[str] = set()
+        # Each rule of the grant is examined at its own pattern, and at each part of it where another rule applies, too.
         async for rule, pattern in case.comparison.steps(await preview.places(case, policy.all_rules)):
             for operation, path in preview.requests_at(rule, pattern):
                 for guard, effect in preview.obstacles(self._reader, case.after, policy.name, operation, path):
                     guard_name = preview.named(case.after, guard)
                     exceptions.setdefault(f"{guard_name} {effect}", shown(pattern))
+                    # `only_grants` is not about grants: the written rule has capabilities, but no `deny` or condition.
                     if guard.permissions.only_grants and self._destroys_beside(rule):
                         warnings.add(f"Warning: only a deny stops destroying, so {guard_name} does not stop that for")
                 warnings.update(self._after_approval_ends(policy, case.after, operation, path))
@@ -307,6 +313,7 @@ class Giving:
             if other.name == policy.name or not other.approval.rules:
                 continue
             end_ns = acl.grants.ends_ns[other.name]
+            # 0 means "no end", both for this grant's `ttl_ns` and for the other grant's `end_ns`.
             is_permanent_or_longer = not ttl_ns or ctx.now_ns + ttl_ns > end_ns
             outlasts_other = end_ns != 0 and is_permanent_or_longer
             if outlasts_other and not self._approvers:

@@ -142,6 +142,7 @@ class _Routes:
 
     def note_unchecked(self, start: str) -> None:
         """Note the other routes to the objects below the start of a path. Those of a kv-v2 mount are all checked."""
+        # Here and in `_beside`, `start` is within the mount, such as "entity/name/". `self.start` is the mount's own path.
         if self._mount.engine_key == "kv-v2":
             return
         if others := self._beside(start):
@@ -190,6 +191,8 @@ class _Routes:
 
     def _counts_unasked(self, operation: str, path: str) -> bool:
         """Tell whether an operation at a path belongs to the answer, although the question names another operation."""
+        # A question about "update" also brings up "patch", "create" and "recover" (`MEANT`). The answer leaves out a
+        # recovery, and has a create only where the write may need that capability.
         if operation == "recover":
             return False
         if operation == "create":
@@ -207,9 +210,9 @@ class _Routes:
 
     def _siblings(self, declared: Declaration) -> set[str]:
         """Return the literal segments that other routes have in place of a last placeholder."""
-        start = _filled(declared.pattern, {}).removesuffix(ANY)
+        folder = _filled(declared.pattern, {}).removesuffix(ANY)
         others = (_filled(each.pattern, {}) for each in self._engine.declarations())
-        return {each.removeprefix(start) for each in others if each.startswith(start)} - {ANY}
+        return {each.removeprefix(folder) for each in others if each.startswith(folder)} - {ANY}
 
     def _candidates(self, path: str, effect: Operation) -> Iterator[_Candidate]:
         """Yield the requests that may have an effect on the object at a path, whether they are served or not."""
@@ -223,11 +226,12 @@ class _Routes:
         elif effect in ("update", "delete"):
             for other, _ in same:
                 yield from self._writes_below(other, effect)
-        ids = next((fields for _, fields in same if fields), None)
-        if ids:
+        # Routes such as `entity/merge` take the object in their body. They get the fields of the first path that has any.
+        naming_fields = next((fields for _, fields in same if fields), None)
+        if naming_fields:
             kind = path.partition("/")[0]
             for route in _BY_BODY.get((self._mount.engine_key, kind, effect), ()):
-                yield _Candidate(route, "update", ids)
+                yield _Candidate(route, "update", naming_fields)
 
     def _operations_with(self, path: str, effect: Operation) -> Iterable[str]:
         """Return the operations that have this effect at a path: for "update", also a patch, a create and a recovery."""
@@ -250,17 +254,18 @@ class _Routes:
             return
         _, name_in_path, _ = match
         names = [name_in_path, *self._other_names(path, name_in_path, effect)]
-        ending = typed.removeprefix(path)
+        ending = typed.removeprefix(path)  # the final slash of a listing, or empty
         for group, pattern in self._routes_grouped_with(path):
-            wanted = _placeholders(pattern)
-            known = _with_value_for(wanted, names)
-            for values in known or [{}]:
+            placeholders = _placeholders(pattern)
+            fitting_names = _with_value_for(placeholders, names)
+            # If no name fits the pattern, it is tried once, with `ANY` for each placeholder.
+            for values in fitting_names or [{}]:
                 other = _filled(pattern, values)
                 if other == path or not self._is_served_by(group, other):
                     continue
-                if not wanted:  # The route has no placeholder, so its body must name the object.
+                if not placeholders:  # The route has no placeholder, so its body must name the object.
                     yield other + ending, _as_fields(names)
-                elif known or not name_in_path:  # The name is filled in, or the question names no object either.
+                elif fitting_names or not name_in_path:  # A name is filled in, or the question names no object either.
                     yield other + ending, {}
                 else:  # The route needs a name of the object that is unknown here, such as its id.
                     self._reader.note(f"{self.start}{other} can name the same object, but is not checked.")
@@ -299,17 +304,18 @@ class _Routes:
         match = match_of(self._engine, path, effect)
         if match is None or not match.declaration.pattern.endswith("}"):  # The path does not end in an object's name.
             return
-        start = _filled(match.declaration.pattern, {}) + "/"
+        below_object = _filled(match.declaration.pattern, {}) + "/"
         operations = ("update", "patch", "delete") if effect is Operation.UPDATE else (effect,)
         for each in engine.declarations():
             pattern = _filled(each.pattern, {})
             is_change = each.writes and not engine.only_uses(each.pattern)
-            if pattern.startswith(start) and each.operation in operations and is_change:
-                yield _Candidate(f"{path}/{pattern.removeprefix(start)}", each.operation, {})
+            if pattern.startswith(below_object) and each.operation in operations and is_change:
+                yield _Candidate(f"{path}/{pattern.removeprefix(below_object)}", each.operation, {})
 
     def _is_new(self, path: str) -> bool:
         """Tell whether a write may create a record, as far as the client may know, and so need the capability `create`."""
         with suppress(RequestError):
+            # `check_existence` is None if no route serves the path. It returns None if the route has no such check.
             _, _, check_existence = judged(self._reader.ctx, self.start + path, Operation.UPDATE, {})
             exists = check_existence() if check_existence else None
             if exists is None:  # A create and an update are the same here.

@@ -96,7 +96,7 @@ class _Offer:
         self.requested_at = now
         self.advanced_at = now  # when a peer last got a chunk that it had not got before
         self.sequences: dict[int, int] = {}  # the number of the furthest chunk sent to each peer
-        self.at_end: set[int] = set()  # the peers whose last response was the end
+        self.at_end: set[int] = set()  # the peers whose last chunk was the end, which may still be held
         self.lock = asyncio.Lock()  # the reader is used by one thread at a time
         self.waiting_count = 0  # the requests that hold the lock or wait for it
         self.confirmation: asyncio.Task[bool] | None = None  # from the first request on
@@ -114,6 +114,8 @@ class _Offer:
     @property
     def is_finished(self) -> bool:
         """Whether every requester has received the end."""
+        # `at_end` is a subset of the peers in `sequences`. A peer enters it when the end is read, before the end is sent.
+        # So the peer has not received the end while that is held.
         return bool(self.at_end) and len(self.at_end) == len(self.sequences) and not self.is_held
 
     @property
@@ -216,6 +218,7 @@ class SnapshotSender:
 
         `since` is the time at which the peer was offered a snapshot; earlier silence does not count.
         """
+        # A peer that has the end requests nothing while it installs the snapshot, so it gets more time.
         seconds_max = IDLE_SECONDS_MAX if self.is_at_end(peer) else SILENCE_SECONDS_MAX
         return self._clock() - max(since, self._requested_at.get(peer, since)) > seconds_max
 

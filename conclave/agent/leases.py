@@ -96,10 +96,18 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
         body = {}
     now = time.time()
     try:
+        # An increment of 0 lets the server choose the duration.
         response = upstream.call("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
     except CommandError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
         retry_at = time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX)
+        # The first matching row applies. A proxy's 401 or 403 is both a denial and an outage, and counts as a denial.
+        #
+        #   the failure                                        the lease
+        #   denial: 401 or 403                                 is replaced now
+        #   outage: unreachable, sealed, or a secondary        is retried until it expires
+        #   final: most other statuses below 500               is replaced now
+        #   any other, such as 429, 500 or a lost response     is retried until its reserve begins
         if is_denial(error):
             return None
         if is_outage(error) and retry_at < lease.ends_at:  # Nothing can replace the lease now, so use up its reserve.

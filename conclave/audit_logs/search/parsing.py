@@ -202,6 +202,7 @@ class Record(Struct):
         request = self.request
         namespace = self.request.namespace.path
         split = _split_path(request)
+        # The logged operation, and others that it amounts to in this section, such as `delete` for a write to `destroy/`.
         operations = counts_as(request.operation, split.section)
         logged_mount = namespace + split.mount
         present_mount = mounts.get(request.mount_accessor, logged_mount)
@@ -238,6 +239,14 @@ class Record(Struct):
         A display name is the mount and the name, joined by a hyphen: "userpass-bob" gives "userpass/bob" and "bob". A child
         token has no names, because its creator can choose any display name and metadata for it.
         """
+        # Examples:
+        #
+        #   display name     metadata          result
+        #   "token-ci"       any               none
+        #   "userpass-bob"   username: bob     "userpass/bob", "bob"
+        #   "approle"        role_name: shop   "approle/shop", "shop"
+        #   ""               role_name: shop   "approle/shop", "shop", if the request's mount is auth/approle/
+        #   "my-jwt-kate"    role: dev         "my-jwt-kate", "jwt-kate", "kate", "dev"
         shown = self.auth.display_name
         metadata = self.auth.metadata or {}
         is_child_token = shown.partition("-")[0] == "token"
@@ -325,6 +334,7 @@ class Record(Struct):
             return True
         if is_kv and not is_versioned:  # The fields below would be a secret's own keys.
             return False
+        # A read of a deleted or destroyed version still has the version's metadata, but its `data` is null.
         is_deleted_version = version > 0 and data.data == Raw(b"null")
         return data.http_status_code == 404 or is_deleted_version
 

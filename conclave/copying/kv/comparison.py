@@ -92,12 +92,17 @@ def _has_same_history(wanted: Secret, found: Secret, marked: int, now_seconds: f
     # Versions that the source has pruned may be pruned on the target, too. But if they have data there,
     # a common version with data must show that the target is a copy of this source.
     is_related = any(source[number].data for number in common)
-    older = [each for each in found.versions if each.version not in source]
-    return is_related or all(each.destroyed or _is_placeholder(each, marked) for each in older)
+    only_on_target = [each for each in found.versions if each.version not in source]
+    return is_related or all(each.destroyed or _is_placeholder(each, marked) for each in only_on_target)
 
 
 def _matches(source: Version, target: Version | None, marked: int, now_seconds: float, is_same: SameData) -> bool:
     """Tell whether the target's version can stand for the source's. A deleted or destroyed version has no data."""
+    #   source    target               they match
+    #   no data   missing or no data   always
+    #   data      missing or no data   if the source's deletion time has passed; `deletion_seconds` is infinite without one
+    #   data      data                 if the data is the same
+    #   no data   data                 if the target's version is a placeholder
     if target is None or not target.data:
         # The source's version may have reached its deletion time since it was read. Then the target need not have its data.
         return not source.data or source.deletion_seconds <= now_seconds
@@ -107,5 +112,6 @@ def _matches(source: Version, target: Version | None, marked: int, now_seconds: 
 
 
 def _is_placeholder(version: Version, marked: int) -> bool:
+    # Only the marked version and later ones can be placeholders. In any other version, "{}" is a user's data.
     is_from_interrupted_import = 0 < marked <= version.version
     return is_from_interrupted_import and (not version.data or is_same_data(version.data, PLACEHOLDER))

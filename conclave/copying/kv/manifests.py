@@ -141,6 +141,7 @@ class Manifests:
         if not isinstance(node.value, dict):
             return ""
         kind = self._field(node, "kind")
+        # A missing or unusable kind is an error only if the mapping may hold secrets. Any other such mapping is ignored.
         may_have_data = not node.value.keys().isdisjoint((*_DATA_KEYS, "items"))
         if kind.problem and not may_have_data:
             return ""
@@ -169,6 +170,7 @@ class Manifests:
         encoded = self._mapping(fields.get("data", _ABSENT))
         plain = self._mapping(fields.get("stringData", _ABSENT))
         values = {}
+        # A key that is not text appears here as `_NOT_TEXT`. Reading its value raises that problem.
         for key, each in (encoded | plain).items():
             self._characters_left -= len(key)
             values[key] = self._text(each) if key in plain else self._decoded(each, path, key)
@@ -192,7 +194,8 @@ class Manifests:
             return text
 
     def _field(self, node: _Node, key: str) -> _Node:
-        # A merge key (<<) cannot override a key that is written out. So `_mapping` rejects it only if `key` is missing.
+        # `_mapping` rejects a mapping with a merge key (<<), which could supply `key`. But a merge cannot override a key that
+        # is written out, so such a key is returned without that check.
         if isinstance(node.value, dict) and key in node.value and not node.problem:
             found: _Node = node.value[key]
             return found
@@ -236,6 +239,7 @@ class Manifests:
             line = first_line + (error.problem_mark.line if error.problem_mark else 0)
             raise self._error(line, "is not valid YAML") from None
         except yaml.YAMLError:
+            # The only error without a position in lines is that of a forbidden character, so the character is searched for.
             control = yaml.reader.Reader.NON_PRINTABLE.search(text)
             line = first_line + text.count("\n", 0, control.start() if control else 0)
             raise self._error(line, "has a control character") from None

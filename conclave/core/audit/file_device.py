@@ -67,7 +67,7 @@ class FileDevice(Device):
         is_pipe: whether it has a reader: a pipe, socket or terminal.
         is_local: whether it is on one of `LOCAL_FILE_SYSTEMS`.
         write_count: rises with each piece that is written.
-        may_be_torn: a worker has failed in its write, so the next write must look at the end of the file.
+        may_be_torn: a write here or in a worker has failed, so the next one must read the file's end.
     """
 
     def __init__(
@@ -127,6 +127,7 @@ class FileDevice(Device):
                     written += self._write(data[written:piece_end])
                     self.write_count += 1
         except OSError as error:
+            # `take_back` truncates the partial bytes. They stay in the log if that fails, or if the stream is shared.
             if written and (self._is_shared or not take_back(self._descriptor, written)):
                 self._is_torn = True
                 # A batch may have broken off exactly between two lines. So the next write looks at the end of the file.
@@ -138,6 +139,7 @@ class FileDevice(Device):
     def write_if_ready(self, line: bytes) -> bool:
         """Write a line to a pipe if that needs no waiting; return whether it did. Raises like `write`."""
         data = self._prefix + line
+        # Only a write of at most `PIPE_BUF` bytes to a pipe is atomic: all of it is written, or nothing.
         if len(data) > select.PIPE_BUF or self._is_torn or self._is_terminal:
             return False
         if not self._lock.acquire(blocking=False):
@@ -187,6 +189,12 @@ class FileDevice(Device):
         needed = needed if has_failed else min(needed, disk.f_frsize)
         if size_max != resource.RLIM_INFINITY and os.fstat(self._descriptor).st_size + needed > size_max:
             raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
+        #   free blocks                    the device has not failed   it has failed
+        #   enough for any user            it has space                a test write decides
+        #   enough only with the reserve   a test write decides        a test write decides
+        #   too few                        no space                    no space
+        #
+        # If the stream is shared, or the test file cannot be created, only the first row counts as having space.
         has_space = disk.f_bavail * disk.f_frsize >= needed
         has_space_with_reserve = disk.f_bfree * disk.f_frsize >= needed  # with the blocks for privileged users
         is_in_doubt = has_failed or not has_space

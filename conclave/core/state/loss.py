@@ -65,6 +65,11 @@ class Loss(Struct, array_like=True, frozen=True):
 
     @property
     def state(self) -> State | None:
+        #   is_recovered   lacks                              state
+        #   true           any                                RECOVERED
+        #   false          one ends after `recovered_ns`      STOPPED
+        #   false          all end at or before that time     RECOVERED
+        #   false          none                               None: no decision is pending
         if self.is_recovered:
             return State.RECOVERED
         if any(lack.time_ns > self.recovered_ns for lack in self.lacks.values()):
@@ -82,12 +87,16 @@ class Loss(Struct, array_like=True, frozen=True):
 
         A restore does not bring back the revocation of a secondary, so an archive with such a write is left out.
         """
+        # The backup must be the very end of one archive. It then also covers the archives that end earlier.
         if not self.ends_at(time_ns):
             return []
         return [name for name, lack in self.lacks.items() if lack.time_ns <= time_ns and not lack.revoked]
 
     def may_be_continued_by(self, time_ns: int, restored_ns: int) -> bool:
         """Tell whether a backup's time follows every write of this cluster, whose last restore was at `restored_ns`."""
+        # A restore's report asks this to tell whether the backup continues the live state (`setbacks/survey.py` in
+        # `system/backup/`). The backup must be later than the last accepted write, whose time must be known. It must also be
+        # the latest end of an archive, or lie between the last restore and that end.
         end_ns = max((lack.time_ns for lack in self.lacks.values()), default=0)
         is_after_last_write = self.state is State.STOPPED and 0 < self.served_until_ns < time_ns
         is_end_of_archive = time_ns == end_ns

@@ -23,6 +23,7 @@ _UNFINISHED: Final = "Vault was creating or removing an application or its role 
 
 
 class AzureImporter(Importer):
+    # The import's report names the source's records outside these prefixes.
     known_paths = ("config", "roles/", "wal/")
 
     @override
@@ -50,6 +51,7 @@ class AzureImporter(Importer):
             raise Unsupported("the lease names no application", "revoke the lease before the snapshot")
         name = f"imported-{key_id or object_id}"
         if key_id:  # The lease owns only a password of an existing application.
+            # The time 0 makes it old, so its removal does not wait for Azure to replicate it.
             ctx.storage.put(PASSWORDS + name, Password(object_id, added_ns=0, key_id=key_id))
         else:  # The lease owns the whole application.
             application = _application(name, object_id, data, role_ids=[])
@@ -60,6 +62,7 @@ class AzureImporter(Importer):
 
 def _role(ctx: ImportContext, name: str, record: Record) -> Role:
     """Return a role. With `persist_app`, it owns an application, whose record this stores."""
+    # These fields count as read, even if the role has no application and `_application` does not read its ids.
     record.ignore("credential_type", "sp_object_id", "role_assignment_ids", "group_membership_ids")
     role = Role(
         azure_roles=msgspec.convert(record.get("azure_roles") or [], list[AzureRole]),
@@ -93,6 +96,7 @@ def _application(name: str, object_id: str, record: Record, role_ids: list[str])
     grants += [Grant(check_guid(each, "group"), is_confirmed=True) for each in record.texts("group_membership_ids")]
     return Application(
         name,
+        # The time 0 makes it old, so a removal can trust Azure's "not found".
         changed_ns=0,
         permanently_delete=record.flag("permanently_delete"),
         object_id=object_id,

@@ -105,9 +105,13 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    # `access grant` offers one level for a role, `use`, which allows issuing and signing with it.
     grantable = (usable("roles/{name}", dict.fromkeys(("issue/{name}", "sign/{name}"), "update")),)
+    # These writes only use the mount. They do not stop a deletion of the mount that waits for its approval.
     transient_writes = ("*issue/*", "*sign/*", "*sign-*", "revoke*", "tidy*", "*/new-eab")
+    # A role can be copied from a loaded snapshot to the live state.
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
+    # The groups of `same_routes` that use an issuer without changing it.
     using_routes = (
         *_BY_ROLE,
         (
@@ -141,9 +145,13 @@ class Pki(
         Subject("root/replace", lambda ctx: catalog_of(ctx.storage).default_issuer),
         *(Subject(route, _role_state) for routes in _BY_ROLE for route in routes),
     )
+    # Policies see a serial number in its normal spelling. The handler gets it as the client has typed it.
     spellings = (Spelling("cert/{serial}", _serial_in_path, keeps_typed=True),)
+    # These reads and lists also work in a loaded snapshot.
     snapshot_reads = ("ca*", "cert*", "config/*", "issuer/{issuer_ref}", "issuers", "key*")
+    # This task is scheduled after the wall clock was set, a restore or an upgrade. `run_task` then replaces all CRLs.
     clock_task = "clock"
+    # A restore reports the revocations of certificates and issuers that it undoes, and the keys that it loses.
     compared = (
         *(
             Compared(
@@ -164,12 +172,14 @@ class Pki(
         ),
         Compared(Loss.KEY_VERSIONS, "catalog", Catalog, values=lambda catalog: catalog.keys, name=lambda *_: "keys"),
     )
+    # `sys/reports` covers these objects, and checks those of `reviewed` for unsafe settings.
     reported = (
         REPORTED_ROLES,
         expiring.ISSUED,
         expiring.ISSUERS,
     )
     reviewed = (REVIEWED_ROLES,)
+    # The web interface generates no pages for the patterns with this start.
     unlisted = ("certs/",)
     importer = "conclave.engines.pki.importing:PkiImporter"
 
@@ -180,6 +190,14 @@ class Pki(
         `intermediate/cross-sign` is the same request as `intermediate/generate/existing`. The deletion of `root` deletes
         each issuer and key.
         """
+        # The core fills each result into the request's group of `same_routes`. If the default issuer is named "ca":
+        #
+        #   the request                          the results
+        #   issuer/ca/sign-intermediate          `issuer_ref` is its id, "ca" and "default"
+        #   root/sign-intermediate               the same, because it signs with the default issuer
+        #   issue/web                            none: the role chooses the issuer
+        #   intermediate/generate/existing       one, which gives intermediate/cross-sign
+        #   intermediate/generate/internal       none
         if path == "root":
             return _all_references(catalog_of(ctx.storage))
         if "exported" in values or "verb" in values:

@@ -57,6 +57,7 @@ class EntryRotation(PasswordRotation):
 
     @override
     async def set_password(self, ctx: MountContext, password: str) -> None:
+        # The last argument is not for the login. It keeps the new password out of error messages.
         async with open_session(ctx, lambda: self.settings(ctx), password) as session:
             change = await self.password_change(ctx, session, password)
             # Writes and deletions of the account do not wait for the rotation's lock, so that they work while the directory
@@ -98,11 +99,13 @@ class BindRotation(RootPasswordRotation, EntryRotation):
 
     @override
     def settings(self, ctx: Context) -> DirectorySettings:
+        # This raises `InvalidRequest` if the configuration has no account whose password could be rotated.
         self.check(ctx)
         return self.settings_of(ctx, self._stored(ctx))
 
     @override
     def login(self, ctx: Context, sent: Struct | None = None) -> tuple[str, str]:
+        # This does not log in. It returns the account and the password: as they are stored, or as the write would leave them.
         config = self._stored(ctx) if sent is None else overwritten(self._stored(ctx), sent)
         return config.account, config.bindpass
 
@@ -121,6 +124,7 @@ class BindRotation(RootPasswordRotation, EntryRotation):
     async def was_reset(self, ctx: MountContext, sent: Struct) -> bool:
         before = self._stored(ctx)
         config = overwritten(before, sent)
+        # The account was reset to the sent password if no stored password logs in, and the sent one does.
         with_stored_passwords = self.settings_of(ctx, replace(config, bindpass=before.bindpass))
         if await _binds(ctx, with_stored_passwords):
             return False
@@ -129,12 +133,14 @@ class BindRotation(RootPasswordRotation, EntryRotation):
     @override
     async def would_lock_out(self, ctx: MountContext, sent: Struct) -> bool:
         before = self._stored(ctx)
+        # The write would lock the mount out if its own password fails, and a stored one logs in. If the write changes the
+        # account or the password, `replacing` drops the next and the former password, as storing the write would.
         written = self.settings_of(ctx, overwritten(before, sent).replacing(before))
         if await _binds(ctx, written):
             return False
         # If the stored password fails, too, the account may be locked. Then the answer is unknown, and `open_session` raises.
         async with open_session(ctx, lambda: self.settings_of(ctx, before)):
-            return bool(before.binddn)
+            return bool(before.binddn)  # An anonymous login proves nothing.
 
     @override
     def schedule(self, step: MountContext) -> None:

@@ -108,6 +108,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         return structs.replace(self, interval_seconds=interval_seconds, retain=max(self.retain, retain))
 
 
+# A primary has one *pairing* for each secondary. It has the keys that encrypt the keyring for that secondary.
 class Pairing(Struct, frozen=True, array_like=True):
     """A secondary's X25519 public key, and a random secret of both clusters. New fields go last, with defaults."""
 
@@ -134,6 +135,7 @@ def read_pairings(view: StateView) -> dict[str, Pairing]:
 
 
 def store_pairings(view: StateView, pairings: dict[str, Pairing]) -> None:
+    # Without pairings, as after a demotion, the record is deleted. Unlike `keep_pairings`, this resets `has_been_paired`.
     store_fixed(view, PAIRINGS_KEY, pairings or None)
 
 
@@ -154,4 +156,5 @@ def keep_pairings(view: StateView, kept: dict[str, Pairing]) -> None:
 
 def read_breaks(view: StateView) -> dict[int, int]:
     """Return the *breaks* of the log: the times without entries around each change of the term (`archiving/history.py`)."""
+    # Each key is the cluster's time at which a break starts, and its value is the time at which that break ends.
     return read_fixed(view, BREAKS_KEY, dict[int, int]) or {}

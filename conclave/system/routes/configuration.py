@@ -32,6 +32,7 @@ from conclave.system.lifecycle.provided import Provided
 class CorsFields(Struct):
     """The web pages that may send requests."""
 
+    # `HIDDEN` keeps a field out of the web interface's forms. The API still accepts it.
     enable: Annotated[bool, Meta(description="Whether to allow cross-origin requests."), HIDDEN] = True
     allowed_origins: Annotated[
         list[str], Meta(description="Required. Origins such as `https://a.example`, or `*` alone.")
@@ -39,6 +40,7 @@ class CorsFields(Struct):
     allowed_headers: Annotated[
         list[str],
         Meta(description="Further request headers to allow; only the API's own by default."),
+        # Reads add these headers to the list, so a form must not write them back.
         read_with(CORS_HEADERS),
     ] = []
     allow_credentials: Annotated[bool, Meta(description="Whether browsers may send cookies and certificates.")] = False
@@ -58,6 +60,7 @@ class HeaderValues(Struct):
 class HeaderQuery(Struct):
     """Options for reading a header."""
 
+    # With `REQUESTED`, the web interface always sets this option.
     multivalue: Annotated[bool, Meta(description="Show all values instead of the first."), REQUESTED] = False
 
 
@@ -88,6 +91,7 @@ class ConfigurationOperations:
         """Show the settings for cross-origin requests."""
         cors = _settings(ctx).cors
         if not cors.allowed_origins:
+            # `is_doubled` repeats each key of `data` at the top level of the response.
             return Response({"enabled": False}, is_doubled=True)
         shown = {
             "allow_credentials": cors.allow_credentials,

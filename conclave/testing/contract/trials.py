@@ -144,8 +144,10 @@ class _Trial:
         self._set_up()
         self._relays.hold(number, is_after_effect=fault in _AFTER_EFFECT)
         vault.run(self._perform(fault))
+        # `hold` starts a new list, so this one keeps only the calls up to here.
         calls = self._relays.calls
-        if self._relays.held:  # Nobody has waited for this call, so it came after the action.
+        # A call that arrived only after the action had ended is still held, because `_inject` has not released it.
+        if self._relays.held:
             self._relays.held.released.set()
         self._relays.hold(0)  # Hold no further call.
         for seconds in _steps(contract.settle_seconds):
@@ -190,6 +192,10 @@ class _Trial:
             _require(isinstance(acting.result(), Response), f"the request fails: {acting.result()}")
 
     def _must_succeed(self, fault: Fault | None) -> bool:
+        # With a held call, the request must succeed only in these cases. After any other fault, it may fail.
+        #
+        #   CUT_BEFORE, CUT_AFTER   if the action is idempotent
+        #   THROTTLE, DELAY         if the call is HTTP
         if self._action.is_rejected:
             return False
         if self._relays.held is None:  # No call was held, so there was no fault.
@@ -210,16 +216,18 @@ class _Trial:
             case Fault.OVERLAP_BEFORE | Fault.OVERLAP_AFTER:
                 await self._run_until_blocked(self._send(self._rival))
             case Fault.DELAY:
+                # While the response is held, reads are checked, all clocks jump, and the work that is then due runs.
                 await self._run_until_blocked(self._check_reads())
                 self._vault.jump(DELAY_SECONDS)
                 await self._run_until_blocked(self._vault.due_work())
             case Fault.LATE:
                 # The request runs out of time while its call is held. The engine may then repair what it can, and only
-                # after that does the call reach the system.
+                # after that does the call reach the system. Calls time out `MARGIN_SECONDS` before their request.
                 self._vault.jump(REQUEST_SECONDS_MAX - MARGIN_SECONDS)
                 await asyncio.sleep(POLL_SECONDS)
                 call.cut_client()  # The time limit of a socket in a thread does not notice the jump.
                 repairing = self._start(self._repair_after(acting))
+                # The repair may wait for the held call's transaction. Then the call is released before the repair ends.
                 await _until(lambda: repairing.done() or self._relays.busy_seconds() > BLOCKED_SECONDS)
                 call.released.set()
                 await _until(lambda: call.is_over or self._relays.busy_seconds() > DELAY_SECONDS)

@@ -96,6 +96,8 @@ class RevocationOperations(Engine):
             raise InvalidRequest("provided private key does not match certificate's public key")
         return _revoke_and_publish(ctx, certificate)
 
+    # As in Vault, a client rebuilds CRLs with a read. `writes=True` runs that read on the leader, where it can store them.
+    # With `destroys=""`, the web interface asks for no confirmation.
     @operation("crl/rotate", read=True, writes=True)
     @hints(title="Rebuild the CRLs", destroys="")
     async def rotate_crls(self, ctx: MountContext) -> Response:
@@ -120,6 +122,7 @@ class RevocationOperations(Engine):
 
 def _revoke_leased(serial: str, ctx: MountContext) -> Revocation | None:
     stored = find_certificate(ctx.storage, serial)
+    # `cautious_wall_ns` leaves out jumps forward that no operator has accepted, so such a jump does not skip a revocation.
     if stored is None or stored.expires_at * NANOSECONDS <= ctx.cautious_wall_ns:
         return None
     return revoke(ctx, stored.certificate, builds_crl=False)
@@ -214,6 +217,8 @@ def _check_capacity(ctx: Context, authority: str) -> None:
     settings = crl_settings_of(ctx.storage)
     count = CrlStore(ctx.storage, authority).count()
     limit = settings.max_crl_entries
+    # -1 is no limit. This check stops the count at the limit, so a CRL with exactly the default count is full. One with
+    # more entries has grown without this check, and is exempt while the limit has its default.
     is_full = 0 < limit <= count
     has_outgrown_default = limit == CRL_ENTRIES_DEFAULT and count > limit
     if is_full and not settings.disable and not has_outgrown_default:

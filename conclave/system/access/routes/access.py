@@ -59,6 +59,8 @@ class PersonName(Struct):
 class AccessOperations:
     """The part of `sys/` that answers questions about people."""
 
+    # An update only lets the client send the question in the body. With `writes=False`, it is served like a read. The
+    # handlers return a coroutine (`Later`) and are not `async def`, because `@operation` would then require `writes=True`.
     @operation("access/who", read=Who, update=Who, writes=False, works=Works.IN_NAMESPACES)
     def list_holders(self, ctx: RequestContext, body: Who) -> Later:
         """List who may read, change or delete an object, by any route. Only records that you may read are shown."""
@@ -82,6 +84,7 @@ async def _object(ctx: RequestContext, reader: Reader, body: Access) -> Object:
     found = await object_of(reader, body.path, body.operation or "read")
     request = found.request
     path = found.request.path
+    # The reader has a context of its own, whose warnings would not reach the client.
     ctx.warnings += reader.ctx.warnings
     declared = request.declaration
     if declared and (declared.is_granted or not declared.authenticated):
@@ -101,6 +104,7 @@ async def _who(ctx: RequestContext, body: Who) -> Response:
     await load_modules("conclave.system.access.who")
     reader = await Reader.open(ctx)
     found = await _object(ctx, reader, body)
+    # The path may lead into another namespace. This raises if that namespace is sealed, locked or being deleted.
     check_open(found.request.view)
     if body.only_if_quick and not await is_quick(reader, found):
         return Response({"skipped": True})

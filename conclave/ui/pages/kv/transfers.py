@@ -179,7 +179,9 @@ async def _advance(ctx: PageContext, name: str, job: Job) -> Response:
 
 async def _target(job: Job, source: Place) -> Place:
     """Interpret the typed path only once: its meaning can depend on the secrets that exist."""
+    # In the preview's first batch, `job.target` is as the person has typed it. Later it is the full name stored below.
     is_typed = job.is_preview and job.after is None
+    # `like` makes the target a folder or a secret, as the source is: for the secret "dev/db", "prod/" becomes "prod/db".
     target = (await place_at(source.store.ctx, job.target, is_literal=not is_typed)).like(source)
     job.target = target.full_name
     return target
@@ -194,6 +196,7 @@ def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
         found = [""]  # Paths are relative to the source, so this is the secret itself.
     paths = list(islice(found, BATCH_SECRETS))
     if job.verb == "delete":
+        # A permanent delete cannot be undone, so a version that was written since the preview must stop the run, too.
         loses_versions = job.is_permanent and source.store.is_versioned
         job.check(concurrently(partial(_with_version, remote, source), paths, remote) if loses_versions else paths)
         outcomes = list(
@@ -203,6 +206,7 @@ def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
         outcomes = _undelete(job, source, remote, paths, report)
     else:
         outcomes = _transfer(job, source, target, remote, paths)
+    # `walk` and `find_deleted` put their errors into `report.skipped`, and their notes into `report.changed`.
     outcomes += [Outcome(each.path, is_failure=True, skipped=[each]) for each in report.skipped]
     outcomes += [Outcome(each.path, notes=[each]) for each in report.changed]
     for outcome in outcomes:
@@ -248,6 +252,10 @@ def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: lis
         # A preview shows a different secret as a conflict, not as a failure.
         overwrites=job.overwrites or job.is_preview,
     )
+    #   the run                    a dry run, whose conflicts go to `job.check`   the transfer
+    #   preview                    yes; its outcomes are the result               no
+    #   real, with `overwrites`    yes; other conflicts stop the run              yes
+    #   real, without it           no, because nothing can be overwritten         yes
     if job.is_preview or job.overwrites:
         planned = list(transfer(is_dry_run=True).run(paths))
         job.check(f"{each.path} {each.losses}" for each in planned if each.is_conflict)

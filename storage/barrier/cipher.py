@@ -9,10 +9,8 @@ adds a key term, and the newest one is *active*. After a full rotation, the earl
 * A name becomes a keyed BLAKE2b hash (RFC 7693), with a personalisation for each purpose. Without the name key, nobody can
   read a name or confirm a guess.
 
-A *storage key*, or *location*, is the key of a record in LMDB: the id of its directory, and the hash of its name. An *area*
-is a directory at the top of the tree, such as that of the mounts. A *marker* is the empty record that stands for a
-directory in its parent. A *bucket* is a group of names whose storage keys start alike, so that they share pages of LMDB.
-`tree.py` explains these further.
+A *storage key*, or *location*, is the key of a record in LMDB: the id of its directory, and the hash of its name. `tree.py`
+explains the directories.
 
 The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing the node drops the barrier with its caches.
 Layout: docs/internals/storage.md.
@@ -39,10 +37,12 @@ RECORD_VERSION: Final = 1
 RECORDS_PER_KEY_MAX: Final = 1 << 32
 ID_BYTES: Final = 16
 """Length of a directory's id, and of a name's hash: 128 bits, so that no two of 2**50 names ever collide."""
+# A record is: version (1 byte) | key term (4) | nonce (12) | ciphertext | tag (16). The first three are its header.
 HEADER_BYTES: Final = 1 + 4 + NONCE_BYTES
 RECORD_OVERHEAD_BYTES: Final = HEADER_BYTES + 16
 COPIED_BYTES_MAX: Final = 16 << 10
 """Up to this size, it is cheaper to copy a ciphertext than to use a view of its record."""
+# An *area* is a directory at the top of the tree, such as that of the mounts.
 ROOT: Final = bytes(16)
 """The parent of all areas; nothing is stored in it directly."""
 CACHED_PATH_CHARACTERS_MAX: Final = 256
@@ -57,6 +57,7 @@ NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PREFIX: Final = slice(HEADER_BYTES - NONCE_BYTES)  # of a record: its version and key term
 _NONCE: Final = slice(_PREFIX.stop, HEADER_BYTES)
 _CIPHERTEXT: Final = slice(HEADER_BYTES, None)
+# A *bucket* is a group of names whose storage keys start alike, so that they share pages of LMDB.
 _BUCKET_END: Final = ID_BYTES + 2  # A bucket replaces the first 2 bytes of a name's hash, which leaves 112 bits.
 # The personalisations of BLAKE2b. With them, one name has unrelated hashes for different purposes.
 _PERSON_CHILD: Final = b"conclave.child"
@@ -82,6 +83,7 @@ class Barrier:
             encryption_count: how many records the active key term is known to have encrypted.
         """
         self._use(keyring, encryption_count)
+        # A `Memo` is a cache that calls its first argument for a missing key. Its second argument returns an entry's size.
         # Most operations use a directory of an earlier one; a hit saves one hash per level.
         # The caches must not refer to this object: the cycle would keep the keys in memory until a garbage collection.
         # So they call the functions at the end of this file, whose `place` is a directory's id and a path below it.
@@ -99,6 +101,7 @@ class Barrier:
         self.keyring = keyring
         self.encryption_count = encryption_count
         self._name_key = keyring.name_key
+        # The ciphers are found by a record's first five bytes. The key terms below `oldest_term` have ended, and get none.
         self._ciphers = {
             _prefix_of(term): AESGCM(it.key) for term, it in keyring.terms.items() if term >= keyring.oldest_term
         }
@@ -214,6 +217,7 @@ class Barrier:
 
     def marker_key(self, directory_id: bytes, path: str) -> bytes:
         """Return the storage key of a directory's marker ("a/b/") or of a bucket, below another directory."""
+        # A *marker* is the empty record that stands for a directory in its parent.
         if len(path) > CACHED_PATH_CHARACTERS_MAX:
             return _location(self._name_key, (directory_id, path))
         return self._marker_keys[directory_id, path]

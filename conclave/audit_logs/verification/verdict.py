@@ -8,8 +8,7 @@ The records of one device on one node have one order: by run, then by number. Fi
 an uninterrupted part of it. A finding is at the first line that differs from what the node wrote.
 
 `scanning.py` has split each file into *segments* of consecutive authentic records, and *faults*: lines that are not
-authentic. A *part* is a segment together with its file. A *log* is the id of a device with its destination. The parts of each
-log and node are sorted into the order of writing, which reveals duplicates, misplaced parts and gaps.
+authentic. The segments are sorted into the order of writing, which reveals duplicates, misplaced segments and gaps.
 
 Gaps and faults explain each other. If record 7 is missing and a faulty line stands between records 6 and 8, the record was
 changed. A gap without a fault means removed records, and a fault without a gap usually means an inserted line.
@@ -86,6 +85,8 @@ class Verdict(Struct, frozen=True):
     notes: list[str]
 
 
+# A *part* is a segment together with its file, whose content is a `Scan`. The segment's `first` and `last` are the fields
+# `chain` of its first and last record. Its `start` and `end` are the lines of these records.
 class _Part(NamedTuple):
     scan: Scan
     segment: Segment
@@ -109,6 +110,7 @@ class _Gap(NamedTuple):
     run: str
     first: int
     last: int
+    # None if the gap is before the node's first part in all files, or after its last one.
     before: _Part | None
     after: _Part | None
 
@@ -172,6 +174,8 @@ class _Judge:
         self._checkpoints = checkpoints
         self._ends_ns = ends_ns
         self._unproven = 0  # records under replaced keys that no checkpoint proves; `_of_keys` counts them for `_notes`
+        # A *log* is the id of a device with its destination. A record names its log, and has only a tag of its node's id.
+        # These two maps give the names for messages.
         self._devices = {each.log: each.device for each in checkpoints}
         self._nodes = {node_tag(each.node_id): each.node_id for each in checkpoints}
         self._parts: dict[tuple[str, str], list[_Part]] = defaultdict(list)  # by log and node, as in the files
@@ -252,8 +256,14 @@ class _Judge:
             return
         period = _period_of_parts([part for parts in self._parts.values() for part in parts])
         absent: dict[tuple[str, str, str], int] = defaultdict(int)
-        # `may_lack_logs` excuses a log that was left out as a whole. It does not excuse a node that is missing from a log or
-        # device whose other nodes are in the files. These are the pairs of log and node that the files should therefore have.
+        # `expected` has the pairs of log and node whose absence `may_lack_logs` does not excuse:
+        #
+        #   the files have                                                      the absence is a finding
+        #   other nodes' records of this log                                    always
+        #   only other nodes' logs of this device, from the time of the run     always
+        #   neither                                                             unless `may_lack_logs`
+        #
+        # In each case, a run counts only if `_is_in_scope`.
         expected = {(each.log, each.node_id) for each in self._checkpoints if self._belongs_to_files(each, period)}
         for each in self._checkpoints:
             is_wanted = (each.log, each.node_id) in expected or not self._scope.may_lack_logs
@@ -276,6 +286,8 @@ class _Judge:
         return run.start <= period.end and run.end >= period.start
 
     def _is_in_scope(self, checkpoint: Checkpoint, period: _Period) -> bool:
+        # `period` is the time that the files cover. A run is out of scope if its node was not chosen, or if it lies wholly
+        # before or after that period, and the files may lack that side.
         scope = self._scope
         run = _period_of_run(checkpoint)
         if scope.nodes and checkpoint.node_id not in scope.nodes:
@@ -293,6 +305,7 @@ class _Judge:
         for fault in scan.faults:
             # A file can begin with records from before the option `chain` was set. They lack that field, and so are a fault.
             is_unchained = fault.start.line == 1 and scan.unchained > 0
+            # The flag excuses the fault only if it has no other lines, and the files have at least one authentic record.
             if is_unchained and self._scope.may_lack_start and fault.lines == scan.unchained and self._parts:
                 continue
             kind, detail = self._explain(scan, fault)
@@ -366,6 +379,7 @@ class _Judge:
 def _counts(checkpoints: Mapping[str, Checkpoint], parts: Sequence[_Part]) -> dict[str, int]:
     """Return how many records each run had at least, according to its checkpoint and to the next run."""
     counts = {run: each.records for run, each in checkpoints.items()}
+    # A run's first record names the node's previous run, if any, with the number of its records.
     for run, records in filter(None, (part.segment.first.previous_run for part in parts)):
         counts[run] = max(counts.get(run, 0), records)
     return counts
@@ -393,6 +407,15 @@ def _at(part: _Part, kind: Kind, detail: str) -> Finding:
 
 def _finding_of_gap(gap: _Gap, detail: str) -> Finding:
     """Place the finding where the missing records belong: after the part before them, or at the part after them."""
+    # The first matching row applies:
+    #
+    #   the missing records are                     kind       the finding is at
+    #   before the node's first part                REMOVED    the start of `after`
+    #   after the node's last part                  CUT_OFF    the line that follows `before`
+    #   the end of a run, before another run        CUT_OFF    the line that follows `before`
+    #   within a run, between two files             REMOVED    the line that follows `before`
+    #   within a run, in one file                   REMOVED    the start of `after`
+    #   the start of a run, or a whole run          REMOVED    the start of `after`
     before = gap.before
     after = gap.after
     if before is None:

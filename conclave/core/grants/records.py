@@ -66,6 +66,7 @@ class Grant(Struct, array_like=True, frozen=True, dict=True):
     @property
     def only_binds(self) -> bool:
         """Whether it gives nothing any more, and only its approval applies."""
+        # An approval can outlast the grant's rights. For example, a token can outlive its entity, and must still wait for it.
         return not self.terms.capabilities
 
     def without_rights(self) -> Grant:
@@ -94,10 +95,12 @@ class Grant(Struct, array_like=True, frozen=True, dict=True):
             kept_arguments, kept_policy = kept
             if kept_arguments == arguments:
                 return kept_policy
+        # Only the keys matter. A path may have an approval but no capabilities, as in a grant that `only_binds`.
         paths = self.terms.capabilities | self.terms.controlled
         rules = tuple(self._rule(path, start, approvers) for path in paths)
         data_rule = start + self.terms.data_rule if self.terms.data_rule else ""
         granted = Granted(self.name, f"{self.level} {start}{self.path}", rules, data_rule)
+        # `Policy.rules` is only for written rules. Those of a grant go into `Granted`, where they only add capabilities.
         policy = Policy(self.name, rules=(), expires_ns=expires_ns, grant=granted)
         self.__dict__["kept"] = arguments, policy
         return policy

@@ -103,6 +103,8 @@ class _CreatedLegacy(Struct):
     ID: Id
 
 
+# `common` names the fields that a form shows first. With `kept_while`, a form keeps a field's stored value while the named
+# fields are unchanged. The server's own rule for that is in `_keepable`.
 @common("address", "scheme", "token")
 class WriteAccess(Struct):
     """The fields of `config/access`; each write replaces all of them."""
@@ -142,13 +144,19 @@ class Consul(Engine):
     """ACL tokens of Consul."""
 
     type = "consul"
+    # `access grant` offers the level `use` for a role, which permits reading its `creds/`.
     grantable = (usable("roles/{name}", {"creds/{name}": "read"}),)
+    # A request for credentials that has waited for an approval runs only if its role has not changed meanwhile.
     subjects = (Subject("creds/{name}", role="roles/"),)
+    # Roles can be read in a loaded snapshot, and copied from there to the live state.
     recoverable = (Recoverable("roles/{name}"),)
+    # Reports list the roles, and check the connection for unsafe settings.
     reported = (REPORTED_ROLES,)
     reviewed = (Reviewed("config/access", _risks_of_access),)
+    # A restore reports it if it sets back the engine's own token.
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)
     importer = "conclave.engines.consul.importing:ConsulImporter"
+    # The engine's coroutines end by the request's deadline, and a disabled mount stays until its tokens are deleted.
     calls_outside = True
 
     @operation("config/access", update=WriteAccess)
@@ -157,6 +165,7 @@ class Consul(Engine):
         """Set or replace the connection to Consul."""
         stored = ctx.storage.get("config/access", Config)
         body = _with_scheme(ctx, body, stored)
+        # Each field that `keep_stored` names gets its stored value.
         config = new_config(with_stored(body, body.keep_stored, _keepable(ctx, body)))
         access = storable_access(ctx, config.access, stored.access if stored else None)
         if not access.token:  # `bootstrap` keeps the new token at `BOOTSTRAP_PATH` until `keep` stores it.
@@ -180,6 +189,7 @@ class Consul(Engine):
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or replace a role, but keep omitted restrictions. A `client` role needs a policy, role or identity."""
         if stored := ROLES.get(ctx, name):
+            # An omitted field keeps its stored value if its default could allow more, such as `max_ttl` or the namespace.
             body = with_restrictions(ctx, body, restrictions_of(stored, body))
         ctx.storage.put(ROLES.path(name), new_role(body))
         return Response()
@@ -188,6 +198,7 @@ class Consul(Engine):
     delete_role = ROLES.deleter("Delete a role. Its tokens stay until their leases expire or are revoked.")
     list_roles = ROLES.lister("List the roles.")
 
+    # This read stores a lease, so it runs on the leader (`writes=True`).
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate a token")
     async def credentials(self, ctx: MountContext, name: str) -> Response:

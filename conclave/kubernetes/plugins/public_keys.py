@@ -8,9 +8,7 @@ if its first fetch fails. So a fetch never depends on the vault once there are k
 after a restart.
 
 A *fetch* is the API server's call to this plugin (`PublicKeys.current`). A *refresh* is the plugin's request to the vault.
-A fetch asks for a refresh, waits briefly for it, and then returns the keys in memory. `_asked_at` is the time of the last
-such request or successful refresh, and limits their rate. All fetches share the deadline `_wait_until`, which a successful
-refresh resets to 0, so that nobody waits.
+A fetch asks for a refresh, waits briefly for it, and then returns the keys in memory.
 """
 
 import base64
@@ -88,6 +86,13 @@ class PublicKeys(Worker):
         self._refreshing = threading.Lock()  # held during a refresh
         self._refreshed = threading.Condition()  # notified after a successful one
         self._refreshes = 0  # counts the successful ones
+        # A fetch asks for a refresh only if `_asked_at` is at least `FRESH_SECONDS` ago, and `_wait_until` has passed.
+        # `_wait_until` is the deadline that all fetches share for that refresh. These events set the two times:
+        #
+        #   event                          _asked_at    _wait_until
+        #   the start                      now          now + FIRST_WAIT_SECONDS_MAX
+        #   a fetch asks for a refresh     now          now + REFRESH_WAIT_SECONDS_MAX
+        #   a refresh succeeds             now          0, so that no fetch waits
         self._asked_at = time.monotonic()
         self._wait_until = self._asked_at + FIRST_WAIT_SECONDS_MAX
         metrics.add_counter("keys.refresh.failure", "Failures to read the keys from the vault.")
@@ -109,7 +114,7 @@ class PublicKeys(Worker):
                 self._asked_at = now
                 self._wait_until = now + REFRESH_WAIT_SECONDS_MAX
                 self.wake()  # The worker's thread then refreshes the keys, in `step`.
-            # Wait briefly for the next refresh, if it can succeed.
+            # Wait briefly for the next refresh, if it can succeed. After `_wait_until`, this returns at once.
             if not self._vault.is_down:
                 self._refreshed.wait_for(lambda: self._refreshes > refreshes, min(self._wait_until, deadline) - now)
             # Without any keys, wait for the rest of the caller's time.
@@ -146,6 +151,7 @@ class PublicKeys(Worker):
 
     @override
     def step(self) -> float:
+        # The worker's thread calls this again at the returned Unix time, or earlier after `wake`.
         try:
             with self._refreshing:  # an older response must not replace a newer one
                 return time.time() + self._refresh(deadline=NEVER).refresh_seconds

@@ -62,9 +62,11 @@ class DroppedLeases:
         view = with_key(self._restored, self._namespace_for(live))
         source = live.mount_storage(mount.uuid)
         restored = view.mount_storage(mount.uuid)
+        # `yield from` passes on the short steps of `_has_all`, and has its result as the value.
         if mount.uuid in view.router.by_uuid and (yield from _has_all(restored, source)):
             self._copies[mount.uuid] = view.namespace, mount.uuid
             return
+        # The copy serves no request. `index_mount`, which records the copy's namespace, would still register its headers.
         copy = structs.replace(mount, uuid=new_uuid(view.random), passthrough_request_headers=[])
         keep_disabled(view, copy)
         index_mount(view, copy)
@@ -81,11 +83,13 @@ class DroppedLeases:
         That is the same namespace, or else its nearest ancestor with the same key, but never the root namespace instead of
         another. If the snapshot has no such namespace, a substitute is created.
         """
-        for namespace in reversed(live.namespaces.lineage(live.namespace)):  # upwards, ending below the root namespace
+        # For the namespace "a/b/", this tries "a/b/" and then "a/". The root namespace is tried only for its own mounts.
+        for namespace in reversed(live.namespaces.lineage(live.namespace)):
             if restored := self._restored.namespaces.get(namespace.id):
                 return restored
             if namespace.seal is not None:  # Its ancestors have another key.
                 break
+        # `namespace` is the last one tried: the nearest with a seal, or else the one directly below the root namespace.
         return self._substitute(namespace)
 
     def _substitute(self, lost: Namespace) -> Namespace:
@@ -119,6 +123,7 @@ def with_key(root: StateView, namespace: Namespace) -> StateView:
     # The key that encrypts a namespace's data is that of the nearest namespace with a seal: itself, or one above it.
     seal_id = namespace.seal_ids[-1]
     owner = root.namespaces.get(seal_id) or namespace
+    # `keys_of` picks, from the keys that the node holds today, those that the seal had at the time of the snapshot.
     return NamespaceView(root, namespace, keys_of(owner.seal, root.namespace_keys.get(seal_id, b"")))
 
 

@@ -4,10 +4,9 @@
     restore   spool ▸ check everything (`opening.py`) ▸ copy ▸ freeze ▸ compare (`setbacks/`) ▸ stage ▸ swap; on the leader
     found     spool ▸ check everything ▸ found a cluster with it (`founding.py`); on a node that is not initialised
 
-The *spool* is a temporary file with the upload. A `Replay` reads its records, and a `StateCopy` holds them as a state that
-can be changed before it goes live. The *freeze* rejects all other writes. The comparison finds the *setbacks*: the changes
-that the restore undoes. The records are *staged* through the log, and the *swap* replaces the state by them (`staging.py`).
-A *salvage* saves the intact records of a damaged state. `store.gate.fault` is set while the state is known to be unusable.
+The *spool* is a temporary file with the upload. The *freeze* rejects all other writes. The comparison finds the *setbacks*:
+the changes that the restore undoes. The records are *staged* through the log, and the *swap* replaces the state by them
+(`staging.py`).
 
 A restore takes one of three ways, by the keys of the file:
 
@@ -188,7 +187,8 @@ class Snapshots:
         except BaseException:
             file.close()
             raise
-        if not is_salvage:  # A salvage does not count as a backup.
+        # A *salvage* saves the intact records of a damaged state. It does not count as a backup.
+        if not is_salvage:
             file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
@@ -206,6 +206,7 @@ class Snapshots:
             raise Unavailable("too many snapshots are being saved; try again")
         vault = self._vault
         vault.serving_keys()  # This raises if the node is sealed or removed.
+        # `gate.fault` is set while the state is known to be unusable.
         if vault.store.gate.fault and not is_salvage:
             raise Unavailable(CORRUPT_HERE)
         index = await vault.replica.read_barrier()
@@ -276,10 +277,11 @@ class Snapshots:
         vault = self._vault
         directory = self.spool_directory
         async with self._spooled(upload) as spool:
+            # `rejecting` turns the errors of an invalid file into errors for the client. `replay` reads the spool's records.
             with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
                 keys = vault.serving_keys()
                 keyring = await verify(vault, replay, keys, takes_other_keys=is_forced)
-                # Without a keyring, the file has other keys.
+                # `keyring` opens the file's records. It is None for other keys, which only a forced restore accepts.
                 if permit and not is_dry:
                     await permit(0 if keyring is None else replay.result().time_ns)
                 if keyring is None and len(vault.membership.peers()) <= 1:
@@ -288,6 +290,7 @@ class Snapshots:
                 elif keyring is None:
                     setbacks = await self._replace_keys_of_all(replay, keys, is_dry=is_dry)
                 else:
+                    # A `StateCopy` holds the records as a state that can be changed before it goes live.
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
                         # The copy has all records, so the upload's space can be freed.
                         await vault.store.in_thread(spool.close)
@@ -373,9 +376,11 @@ class Snapshots:
         """Stage a state of this cluster on every node, then swap."""
         vault = self._vault
         store = self._vault.store
+        # The freeze lasts for this block. Its last call, `staging.run`, stages the records and swaps.
         with replacing_state(vault) as staging:
             await staging.settle()  # The writes from before the freeze are applied after this.
             self._require_keys(keys)
+            # The new state gets the copy's keyring with a new key term. Key terms that this cluster has ended stay ended.
             keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
             copy.adopt(keyring)
             # These records of the live state replace the snapshot's. A value of None leaves that key out of the new state.
@@ -387,10 +392,11 @@ class Snapshots:
                 kept_records.pop(ca_key, None)
             else:  # The snapshot's CA may have been replaced, or be another cluster's. None keeps it out.
                 kept_records.setdefault(ca_key, None)
-            await keep_seals(vault, copy.view())  # those of namespaces
+            await keep_seals(vault, copy.view())  # The live seals of namespaces are written into the copy.
             setbacks = await self._compare(copy)
             note_restore(copy.view())
-            keep_checkpoints(vault.view(keys, store.reading()), copy.view())  # those of the audit logs
+            # The live checkpoints of the audit logs are added to the copy, too.
+            keep_checkpoints(vault.view(keys, store.reading()), copy.view())
             staging.time_ns = lambda: copy.time_ns
             await staging.run(portions_of(_chunks_of(copy), kept_records))
         return setbacks
@@ -412,16 +418,19 @@ class Snapshots:
         vault = self._vault
         store = self._vault.store
         members = self._members()
+        # `clear` has the file's records for unsealing. From them, this node's automatic seal must get the file's root key.
         clear = await clear_records(vault, replay)
         if (root_key := await open_root_key(self._seals, clear)) is None:
             raise InvalidRequest(NOT_ALONE)
         keyring_of_file = unwrap_keyring(root_key, clear[KEYRING_KEY])
         await store.in_thread(partial(replay.authenticate, keyring_of_file))
+        # Each other member must be able to do the same, or it would stay sealed after the swap.
         if unable := await unable_members(vault.peers, set(members.values()) - {vault.node_id}, clear):
             raise InvalidRequest(UNABLE.format(NOT_ALONE, ", ".join(unable)))
         keyring = keyring_of_file.rotate(store.now_ns(), after=keys.barrier.keyring.active)
         with contextlib.closing(await copy_of(vault, replay, keyring, self.spool_directory)) as copy:
             require_space(self.spool_directory, 2 * copy.scratch.size_bytes)
+            # This restore is always forced. So a corrupt state accepts failing audit devices, as in `_check_copy`.
             if not store.gate.fault:
                 await self._require_audit(copy, is_dry=is_dry)
             if is_dry:

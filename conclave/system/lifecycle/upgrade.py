@@ -77,6 +77,7 @@ def upgrade_status(node: LocalNode) -> dict[str, Any]:
 
 
 def _upgrade_state(node: LocalNode, trial: Trial) -> str:
+    # The cluster already has this node's protocol. If a member has a newer one, the next upgrade has begun.
     if trial.cluster_version >= PROTOCOL:
         has_newer_member = any((peer.protocol or 0) > PROTOCOL for peer in node.membership.peers())
         return "mixed" if has_newer_member else "finished"
@@ -102,6 +103,7 @@ def obstacles(node: LocalNode) -> dict[str, str]:
 
 def set_hold(node: LocalNode, view: StateView, *, is_held: bool) -> None:
     """Store whether the present cluster version stays until an operator finishes the upgrade."""
+    # The new record has no trial, so any counted time is lost.
     trial = Trial(node.membership.cluster_version(), is_held)
     store_fixed(view, TRIAL_KEY, trial)
     if not node.role.is_secondary:
@@ -163,12 +165,20 @@ class _Timer:
 
     def _next(self, trial: Trial, now_ns: int) -> Trial:
         """Return the record as it should be now: without a trial, at the start of one, unchanged, or with more time."""
+        # The first matching row applies:
+        #
+        #   the upgrade is held, this is a secondary, or the cluster is mixed      no trial; any counted time is lost
+        #   no trial of this protocol has begun, or the old release has led        a trial that starts now
+        #   this leader has counted less than `RENEWAL_SECONDS` since its renewal  unchanged
+        #   otherwise                                                              renewed, with more time
         if trial.is_held or self._node.role.is_secondary or _is_mixed(self._node, trial):
             return Trial(trial.cluster_version, trial.is_held)
+        # Only a new leader checks how long earlier leaders wrote entries without a renewal.
         unrenewed_ns = 0 if self._inherited_ns is None else abs(self._inherited_ns - trial.renewed_ns)
         if trial.protocol != PROTOCOL or unrenewed_ns > UNRENEWED_SECONDS_MAX * NANOSECONDS:
             log.info("the trial period of the upgrade begins; see `conclave operator upgrade status`")
             return Trial(trial.cluster_version, protocol=PROTOCOL, renewed_ns=now_ns)
+        # The limit keeps a suspension of this node from counting in full.
         seconds = min(self._node.store.monotonic_seconds() - self._counted_at, UNRENEWED_SECONDS_MAX)
         # A new leader renews at once, and then each minute.
         if seconds < RENEWAL_SECONDS and self._inherited_ns is None:

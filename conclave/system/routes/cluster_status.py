@@ -46,8 +46,12 @@ class ClusterStatusOperations:
     replication: Replication
     reporting: Reporting
     gauges: Gauges
+    # The web interface generates no page for this route.
     unlisted = ("cluster-status",)
 
+    # The route must work when something is wrong: on a secondary, on a state that is corrupt or being checked, and while all
+    # audit devices fail. The addressed node runs the handler (`is_local`), but one without a quorum may redirect the client.
+    # A header that names a namespace is rejected.
     @operation(
         "cluster-status",
         read=True,
@@ -71,6 +75,7 @@ class ClusterStatusOperations:
                 if isinstance(outcome, Response) and outcome.data:
                     facts = json.decode(json.encode(outcome.data))  # It arrives as raw JSON.
                     facts["node_id"] = node.node_id  # instead of the leader's
+        # The leader gathers the facts itself, and so does a standby that has got no response.
         facts = facts or await self._facts()
         seal = self.lifecycle.status.seal_status()
         # The health conditions in the seal status are public, so they name no audit device. This response may.

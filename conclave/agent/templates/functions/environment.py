@@ -89,6 +89,7 @@ def _expand_variables(text: str) -> str:
 
 def _random_text(alphabet: str) -> Function:
     def call(length: int) -> str:
+        # `bounded` returns the length unchanged, and raises if it is negative or too large.
         return "".join(random.SystemRandom().choices(alphabet, k=bounded(length)))
 
     return call
@@ -106,6 +107,7 @@ def _address(*words: str) -> str:
 
 
 def _plugin(name: str, *arguments: str) -> str:
+    # The arguments are stripped, and empty ones are left out.
     command = [name, *filter(None, map(str.strip, arguments))]
     try:
         done = subprocess.run(  # noqa: S603  (named by the operator's own template)
@@ -120,6 +122,7 @@ def _plugin(name: str, *arguments: str) -> str:
     return text_of(done.stdout).strip()
 
 
+# The template engine checks and converts arguments by a function's annotations. `of_text` declares a function of one string.
 OWN: Final[Table] = {
     "env": _variable,
     "envOrDefault": of_two_strings(_variable_or_default),

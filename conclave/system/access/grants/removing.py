@@ -78,10 +78,13 @@ class Removal:
                 "No lease is revoked: credentials and certificates from this grant stay valid until they end."
             )
         try:
+            # A *holder* is a set of policies and grants that apply together, such as those of one of the grantee's logins.
+            # Each holder is compared with and without the removed grants.
             holders = await self._grantee.holders(self._reader)
             await self._preview.compare_grants(holders, policies, [], partial(self._remarks, policies))
             await self._note_other_role_ids(gone[0].place.mount.uuid, gone[0].grant.path)
         except RequestError:
+            # The reader's notes go into the response's field `incomplete`, and the preview's notes into `notes`.
             self._reader.note("The remaining access is not checked; run `access who`.")
 
     async def _describe_nothing(self) -> None:
@@ -105,6 +108,7 @@ class Removal:
                 self._preview.note(f"Nothing is mounted at {self._path}. Grants end with their mount.")
                 return
         found = await object_at(reader, self._path)
+        # This notes a secret or folder that does not exist yet, and raises for a role or key that does not exist.
         self._preview.note(await doubt_about(reader, found))
         await self._note_other_role_ids(found.place.mount.uuid, self._path.removeprefix(found.place.start))
         # The highest level includes all others, so its rules cover every request that a grant here could have allowed.
@@ -119,19 +123,23 @@ class Removal:
 
     async def _remarks(self, policies: list[Policy], case: preview.Case) -> list[str]:
         """Name what still gives access where the grants did. `Preview` ends each sentence with the names of the holders."""
+        # `case` has some holders' ACL before and after the removal. For each operation that a rule of `policies` allows,
+        # a typical path is tested against the ACL afterwards. A *giver* is a policy or grant that still allows the operation,
+        # in words such as "policy ops". The final note is then "The policy ops still gives read there to kate, bob."
         still_given: dict[str, set[Operation]] = {}
         rules = [rule for each in policies for rule in each.all_rules]
+        # `places` splits a rule's pattern where other rules apply, too. `steps` iterates within the preview's budget.
         async for rule, pattern in case.comparison.steps(await preview.places(case, rules)):
             for operation, path in preview.requests_at(rule, pattern):
                 for giver in preview.givers(self._reader, case.after, operation, path):
                     still_given.setdefault(giver, set()).add(operation)
-        starts = [
+        remarks = [
             f"The {giver} still gives {', '.join(sorted(each))} there to" for giver, each in sorted(still_given.items())
         ]
         # A removed grant may have demanded an approval. A row that loses "read with approval" and gains "read" shows that.
         if any(f"{name} with approval" in row["loses"] for row in case.rows for name in row["gains"]):
-            starts.append("Warning: a wider rule then applies without the approval, to")
-        return starts
+            remarks.append("Warning: a wider rule then applies without the approval, to")
+        return remarks
 
     async def _note_other_role_ids(self, mount_uuid: str, path: str) -> None:
         """Add a note if another entity of the grantee's AppRole still has a grant at this path.

@@ -51,6 +51,7 @@ class Buffer:
         self.first_index = self.last_index = overlay.applied_index
         self.changed_index = 0
         self.inherited_ns = overlay.now_ns
+        # Each break is `start: end`. Those that start at or after the present time are dropped, and the others end by then.
         self.breaks = {at: min(end, overlay.now_ns) for at, end in self.breaks.items() if at < overlay.now_ns}
         self._timed_term = overlay.applied_term  # of the last entry that has moved the time
         # Each entry is its term, the cluster's time, how far that time is ahead of the wall clock, and its data.
@@ -59,14 +60,16 @@ class Buffer:
 
     def add(self, index: int, data: bytes) -> None:
         """Keep the entry that has just been applied. This is all that a write pays for the archives."""
-        if index != self.last_index + 1:  # The entries must be consecutive.
+        # The entries must be consecutive. After a jump, the buffer starts again at the present state, which has this entry.
+        if index != self.last_index + 1:
             self.clear()
             return
         overlay = self._store.overlay
         if overlay.applied_term != self._timed_term:
+            # The term has changed, and its break has not ended yet. A term's first entry is empty, and has no time. So the
+            # break ends only with a later entry that moves the time. Until then, `since_ns` stays the old term's last time.
             _term, since_ns, _ahead_ns, _data = self._entries[-1]
             self.inherited_ns = since_ns
-            # A term's first entry is empty, and has no time. So the break ends only with a later one that moves the time.
             if overlay.now_ns > since_ns:
                 self._timed_term = overlay.applied_term
                 self.breaks = dict([*self.breaks.items(), (since_ns, overlay.now_ns)][-BREAKS_MAX:])
@@ -104,6 +107,7 @@ class Buffer:
             index += 1
             entries.append(entry_of(index, term, data, ahead_ns))
             size_bytes += len(data)
+            # The entry is not decoded: if it writes the keyring, its bytes contain the keyring's storage key.
             if size_bytes >= ENTRIES_BYTES_MAX or KEYRING_KEY in data:
                 break
         return entries, self._position(index)

@@ -2,24 +2,17 @@
 
 An archive has *bases*, which are snapshots, and numbered *segments* with the log entries that follow. It gets a base once per
 `interval`, and keeps the newest `retain`. `first_retained` decides where the kept part begins, and `delete_old` deletes the
-rest. The other terms are those of `writer.py` and `storage/archive/survey.py`:
+rest. The terms are those of `writer.py` and `storage/archive/survey.py`.
 
-* A *period* is a base with the segments that name it. It is *whole* if none of its objects is missing.
-* A *reset* is a base that does not follow from the earlier segments, as after a restore.
-* The *owner* is the cluster that writes the archive. Another one takes over with a segment called a *claim*. The
-  *generation* rises with each change of the owner.
-* An archive "without segments" has a `sync_interval` of 0. It stores no log entries, so each of its bases is a reset.
-* A *cold* object is in a storage class that cannot be read at once.
-
-Only whole periods count, up to the newest verified base. The base of a reset neither starts retention nor counts for it:
-after a restore, the old history is needed most. In an archive without segments, that rule would never delete anything. There,
-a base starts retention once it has been read back, unless it is a claim's.
+A *period* is a base with the segments that name it. It is *whole* if none of its objects is missing. Only whole periods
+count, up to the newest verified base.
 
 Bases can be closer together than `interval`, as after `interval` was raised. Then more than `retain` bases stay, so that they
 span the time that the settings promise.
 
-A promotion can lose the write in which the previous owner raised its retention. So each segment's header
-announces its owner's retention, and a new owner *inherits* it: it keeps at least as much.
+The *owner* is the cluster that writes the archive. Another one takes over with a segment called a *claim*. A promotion can
+lose the write in which the previous owner raised its retention. So each segment's header announces its owner's retention, and
+a new owner *inherits* it: it keeps at least as much.
 """
 
 from typing import Final
@@ -56,6 +49,8 @@ def inherited_retention(ends: list[Header], settings: ArchiveSettings) -> tuple[
 
 def _has_earlier_retention(header: Header, settings: ArchiveSettings) -> bool:
     """Tell whether a segment is of an earlier owner, or is a claim that still continues that owner's period."""
+    # The generation rises with each change of the owner. A claim without a base of its own has the new generation, but
+    # repeats the retention of the earlier owner.
     return header.generation < settings.generation or (header.is_claim and not header.is_reset)
 
 
@@ -82,6 +77,16 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
         verified_name: of the last base that the writer has read back.
     """
 
+    # A base *starts retention* if older bases may be deleted because of it. A *reset* is a base that does not follow from the
+    # earlier segments, as after a restore. The old history is then needed most, so a reset deletes nothing. But an archive
+    # with a `sync_interval` of 0 stores no log entries. Each of its bases is a reset, so it needs another rule:
+    #
+    #   base        sync_interval    starts retention                                counts towards `retain`
+    #   no reset    any              yes                                             yes
+    #   reset       above 0          no                                              no
+    #   reset       0                once it is read back, unless it is a claim's    yes
+    #
+    # The bases after the newest one that starts retention never count.
     def starts_retention(base: Base) -> bool:
         if base.is_reset and not settings.sync_interval_seconds:
             return base.name == verified_name and base.segment not in periods[-1].last.claims
@@ -127,12 +132,15 @@ async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
 
     A later period that is not whole stays: its objects may return, and its base is still a snapshot.
     """
+    # `survey.ends` has the last segment of each period, whole or not. So `kept[-1]` is the archive's newest segment.
     kept = [end for end in survey.ends if end.base.segment >= first]
     bases = await archive.bases()
     # If the newest base has vanished since the survey, the surveyed numbers may belong to a new history by now.
     if kept[-1].base.name not in bases:
         return
     # Segments continue while a base is uploaded. So its replay can begin (`first_segment`) before a segment names it.
+    # For example, a base with `first_segment` 40 and `segment` 43 needs the segments from 40 on, although `first` is 43.
+    # If `first` is 0, no segment is deleted, and the only bases to delete are those of interrupted uploads.
     first_needed = min(end.base.first_segment for end in kept) if first else 0
     first_needed = min([first_needed, *_young_cold_numbers(survey, kept)])
     # For the same reason, the number in a base's name can lie in the period before its own. So a base within a period is
@@ -151,6 +159,7 @@ async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
     unnamed = bases.keys() - {end.base.name for end in kept}
     try:
         await archive.store.delete(sorted(name for name in unnamed if is_unneeded(base_number(name))))
+        # The segments that are claims stay, however old they are.
         await archive.delete_segments(before=first_needed, keep=kept[-1].claims)
     except ObjectStoreError as error:
         if "append_only" in str(error):  # The store has recognised a denial.
@@ -164,6 +173,7 @@ def _young_cold_numbers(survey: Survey, kept: list[Header]) -> list[int]:
 
     After a loss, such a base can be younger than bases with higher numbers.
     """
+    # A *cold* object is in a storage class that cannot be read at once.
     kept_since_ns = min(end.base.since_ns for end in kept)
     younger = {name for name, stamp in survey.cold_bases.items() if stamp.stored_ns > kept_since_ns}
     known = {period.base.name for period in survey.periods}

@@ -84,8 +84,11 @@ class EventOperations:
     event_demand: EventDemand
     http_rules: HttpRules
     _event_hub: _StartedHub = None
+    # The web interface generates no page for this route.
     unlisted = ("events/subscribe",)
 
+    # The addressed node serves the stream (`is_local`), but one without a quorum may redirect the client. With `counts_uses`,
+    # a token with a use limit is accepted, too.
     @operation(
         "events/subscribe/{event_type...}",
         read=SubscribeFields,
@@ -102,6 +105,7 @@ class EventOperations:
         wish = _wish_of(ctx, stream, event_type, body)
         # If the token has a use limit, this handler first runs on the leader as a write, only to count the use. It then runs
         # again on the node that the client is connected to, which streams the events (`core/node/local.py`).
+        # Only a write has an `attempt`, so this is that first run.
         if ctx.attempt is not None:
             return Response()
         if wish.is_binary:
@@ -160,6 +164,7 @@ async def _load(name: str) -> None:
 
 
 def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: SubscribeFields) -> Wish:
+    # `body.path` has only one value. `stream.paths` has every value of `path` in the query.
     paths_in_body = (body.path,) if body.path else ()
     paths = stream.paths or paths_in_body
     types = event_type.split(",") if event_type else ()
@@ -169,6 +174,7 @@ def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: Subscri
     is_binary = stream.is_websocket and not body.json
     token = ctx.token_record
     since_ns = 0
+    # The client is Vault Secrets Operator, which reconnects without a cursor; see `OPERATOR_GAP_NS`.
     if stream.is_operator and token:
         since_ns = max(token.created_ns, ctx.now_ns - OPERATOR_GAP_NS)
     return Wish(

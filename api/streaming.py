@@ -132,7 +132,7 @@ class Streaming:
         except RequestError as error:
             forget_frames(error)
             self._finish(error)
-        except Exception:  # the edge of a connection
+        except Exception:  # No caller could handle it.
             log.exception("a stream failed")
             self._transport.abort()
         else:
@@ -145,6 +145,8 @@ class Streaming:
             await self._can_write.wait()
 
     def _finish(self, reason: RequestError | None) -> None:
+        # Server-sent events are over with their last bytes, so `_write` closes the connection. A WebSocket stays open
+        # until its client confirms the end, or until `sweep` aborts it.
         if self._framing is None:
             self._transport.close()
         elif self._download is not None and not self._framing.is_over:
@@ -156,6 +158,7 @@ class Streaming:
             return
         if data:
             self._transport.write(data)
+        # Any call of the framing can end the stream, and its bytes always come here. The transport sends them, then closes.
         if self._framing is not None and self._framing.is_over:
             self._transport.close()
 

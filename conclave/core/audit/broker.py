@@ -9,10 +9,6 @@ record when it accepts it, and one device is enough. A batch of records goes to 
 fails, or the device is of another kind, the records are offered one by one, so that only the unrecorded requests are
 rejected.
 
-A *chained* device links its records by MACs, in uninterrupted series that are called *runs* (`Chain` in `devices.py`).
-Workers may append to a device's file themselves. They take turns with this process by a lock in the device's *slot* of
-shared memory, and write only while this process *grants* that (`shared_file.py`).
-
 The storage area `audit` has one `AuditDevice` for each device, under its path. Source: Vault's page "Audit devices".
 """
 
@@ -92,6 +88,7 @@ class AuditDevice(Struct, array_like=True, frozen=True):
     @property
     def is_chained(self) -> bool:
         """Whether its records get the field `chain`."""
+        # A *chained* device links its records by MACs, in uninterrupted series called *runs* (`Chain` in `devices.py`).
         return is_switched_on(self.options, "chain") and not is_jsonx(self.options)
 
     @property
@@ -174,12 +171,14 @@ class NotRecordedYet(InternalError):
 class _Open(Struct):
     """A device in use by this node."""
 
-    record: AuditDevice
+    record: AuditDevice  # the device's settings, not an audit record
     style: Style
     chain: Chain | None
     monitor: DeviceMonitor
     forbidden: Sequence[Path]
     device: Device | None = None  # None until `opened` succeeds
+    # Workers may append to a device's file themselves. They take turns with this process by a lock in the device's *slot* of
+    # shared memory, and write only while this process *grants* that (`shared_file.py`). `unlock` renews or revokes the grant.
     shared: SharedFile | None = None  # None unless workers can write the file, too
 
     def opened(self) -> Device:
@@ -311,6 +310,7 @@ class AuditBroker:
             closed = self._open.pop(path)
             with closed.without_workers(is_final=True) as failure:
                 if closed.chain is not None:
+                    # `is_exact` marks the run's checkpoint as final. A worker that hangs in its write may still add a record.
                     closed.chain.end_run(is_exact=failure is None)
             if closed.device is not None:
                 closed.device.close()
@@ -560,7 +560,8 @@ class AuditBroker:
             is_taken: whether another device has already accepted the record.
         """
         is_busy = False
-        # Only routes of `sys/` have flags in `works`. For all others, the test for `IN_ROOT` saves the call of `in`.
+        # The records of `audit verify` are chained, but must not move the chain's checkpoint (`Chain.write`).
+        # `IN_ROOT` means no flags, as for all routes outside `sys/`. Testing for it first only saves the call of `in`.
         is_verification = (
             subject is not None and subject.works is not Works.IN_ROOT and Works.WITHOUT_CHECKPOINT in subject.works
         )
@@ -582,8 +583,13 @@ class AuditBroker:
 
     def _reject(self, subject: Subject | None, *, is_busy: bool) -> None:
         """Raise the error for a record that no device has accepted, unless `_serves_unrecorded` lets its request go on."""
+        #   all devices are failing             `is_busy`   error            `_serves_unrecorded` can waive it
+        #   no: the record itself is the cause  no          InternalError    no
+        #   no                                  yes         NotRecordedYet   yes
+        #   for less than `HAND_OVER_SECONDS`   any         NotRecordedYet   yes
+        #   for longer                          any         InternalError    yes
         since_seconds = outage_start(self._monitors())  # None unless all devices are failing
-        if since_seconds is None and not is_busy:  # The record itself is the cause.
+        if since_seconds is None and not is_busy:
             raise InternalError(NOT_RECORDED)
         if not _serves_unrecorded(subject):
             if since_seconds is None:  # A device is only busy.

@@ -5,9 +5,8 @@ leaves the other open. Here, a *guard* holds at both if it `_is_about_request`. 
 capabilities, an approval, or a condition on parameters or wrapping. A rule for another route never grants anything.
 
 The request's *own route* is the path that the client has sent, and the *granting rule* is the one that decides there. A rule
-at another route *has a say* if it must permit the request, too. Of the rules that cover one path, the most specific one
-*overrides* the *wider* ones. An *included write* is a write that the request causes at another route: kv's `rotate/a` writes
-`data/a`. `targets.py` defines the remaining terms, and `acl.py` explains the four steps and the notation of the examples.
+at another route *has a say* if it must permit the request, too. `targets.py` defines the terms about paths, and `acl.py`
+explains the four steps and the notation of the examples.
 """
 
 from typing import Final
@@ -45,9 +44,13 @@ def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tupl
     """
     if target.others is None or not (own := rules.covering(target)):
         return []
+    # Of the rules that cover one path, the most specific one comes first, and *overrides* the *wider* ones. So `own[0]` is
+    # the granting rule.
     found = []
     for route in target.others():
         there = rules.covering(route.of(operation))
+        # An *included write* is a write that the request causes at another route: kv's `rotate/a` writes `data/a`. Only such
+        # a write can have `needs_grant`.
         if route.needs_grant:  # The deciding rule there must permit the write. Without a rule, `NOTHING` denies it.
             found.append((route, there[0] if there else Covering("", [], NOTHING)))
         elif rule := (pair := _Routes(target, own[0], own[1:], route, operation)).rule_with_say(there):
@@ -102,6 +105,12 @@ class _Routes(Struct):
             policy b: read on identity/group/name/l*
             update identity/group/id/ID: permitted
         """
+        # `rule` is                               it has a say if
+        # a plain grant of something else         it is about the request, and one of the two cases above applies
+        # a `deny` that another rule overrides    it is about the request
+        # any other guard, or a sufficient grant  it is about the request, or `_decides_included_write`
+        #
+        # A rule has `parts` if it carries the restrictions of other rules (`covering.py`). Then those rules are judged.
         is_about = any(self._is_about_request(each, there) for each in rule.parts or [rule])
         if rule.permissions.only_grants and not self._grants_request(rule):
             return is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule))
@@ -145,6 +154,8 @@ class _Routes(Struct):
         # Case 3: the granting rule is for secrets engines, and this guard is not among those that it overrides.
         is_only_for_route = not rule.permissions.only_grants and all(each.path != rule.path for each in self.wider)
         is_more_exact |= is_only_for_route and not self.target.is_meant_by(own.path)
+        # In cases 2 and 3, a rule with capabilities counts only if it, or a wider rule there, has the operation or its
+        # *twin*: another operation that is the same request at that route (see `judged_by`).
         has_operation = any(each.permissions.capabilities & {self.operation, route.twin} for each in (rule, *there))
         return is_exception or (is_more_exact and (has_operation or not rule.permissions.grants))
 
@@ -188,6 +199,7 @@ class _Routes(Struct):
             policy b: read on kv/data/app/*
             update kv/rotate/app/generated: permitted
         """
+        # A route has an `operation` of its own only if it is an included write.
         write = self.route.operation
         return write is not None and (not rule.permissions.grants or write in rule.permissions.capabilities)
 

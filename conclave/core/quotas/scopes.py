@@ -90,6 +90,7 @@ def narrowest[Q: Scoped](
             continue
         stem = path[: length - 1]  # the quota's path without its final "/" or "*"
         # A quota whose path does not include the whole path of the namespace is from above, so it must be inheritable.
+        # In the namespace "team/", the paths "team/" and "team/*" include it, but "team*" does not. Hence `>=` and `>` below.
         if path[length - 1 : length] == "/":
             quota = find((stem + "/", ""))
             if quota and (length >= len(namespace) or is_inheritable(quota)):
@@ -143,6 +144,7 @@ class Scopes[Q: Scoped]:
         if exact := self._applied.get(scope):
             return exact
         path, role = scope
+        # An empty `mount` means that the request's mount is unknown.
         may_be_mount = path.endswith("/") and not mount
         if role or may_be_mount:
             return None

@@ -96,6 +96,9 @@ class RootKey(RootCredential):
 
     def compared(self, config_type: type[Struct], endpoints: Callable[[Any], Iterable[str]]) -> Compared:
         """Declare the key for restores. `endpoints` returns the addresses in a configuration; empty ones for AWS's own."""
+        # A restore could bring back a key that a rotation has deleted from IAM. So it keeps the live key (`merge`) if that
+        # is for the same addresses (`logins`), and only rotations lead to it (`descends`). `ROOT_TASK` then runs.
+        # Otherwise, the restore reports a secret key that it sets back.
         rotated = Rotated(
             logins=lambda _, config: endpoints(config),
             merge=taking(*self.secret_fields),
@@ -122,6 +125,7 @@ class RootKey(RootCredential):
 
     @override
     def moves(self, ctx: Context, sent: Any) -> bool:
+        # Tells whether the write adds an address, which would then get calls that are signed with the key.
         stored = self.load(ctx)
         known = ["", stored.iam_endpoint, stored.sts_endpoint]  # An empty address means AWS's own.
         known += [address for address, _ in stored.sts_fallbacks]
@@ -133,6 +137,7 @@ class RootKey(RootCredential):
 
     @override
     async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
+        # Tells whether AWS rejects the key of the write, but accepts the stored one.
         stored = self.load(ctx)
         names = (*self.secret_fields, "region", "iam_endpoint", "sts_endpoint", "sts_region")
         given = {name: value for name in names if (value := getattr(sent, name, None)) is not None}
@@ -166,9 +171,12 @@ class RootKey(RootCredential):
     async def resume(self, ctx: MountContext) -> None:
         """Finish or roll back an interrupted rotation, as the task `ROOT_TASK`."""
         async with self.lock(ctx):
+            # A request that held the lock meanwhile may have scheduled this task for later.
             if not await is_postponed(ctx, ROOT_TASK):
                 self.emit_on_failure(ctx)
                 await self._settle_unfinished(ctx)
+                # This also drops the record of a rotation that was only intended. The task runs `RESUME_SECONDS` after the
+                # last save, and by then IAM lists a lost key.
                 await self._save(ctx, None)
 
     async def _create(
@@ -257,6 +265,7 @@ class RootKey(RootCredential):
         async with aclosing(AwsClient(self.load(ctx).with_key(new))) as client:
             await _once_accepted(lambda: client.iam("GetUser"))
             await ctx.atomically(switch)
+            # Wait briefly until the archives have the new key. A backup with only the deleted key could not log in.
             await await_backup(ctx)
             await _once_accepted(lambda: delete_key(client, rotation.intent.username, rotation.old_id))
         await self._save(ctx, None)
@@ -268,6 +277,7 @@ class RootKey(RootCredential):
         return key_id == rotation.old_id or is_new_key
 
     async def _save(self, ctx: MountContext, rotation: Rotation | None) -> None:
+        # Stores the record and schedules its task; None deletes both.
         def save(step: MountContext) -> None:
             if rotation is None:
                 step.storage.delete(ROOT_TASK)

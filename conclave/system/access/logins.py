@@ -131,6 +131,7 @@ class Logins:
     def of(self, alias: Alias) -> Login | None:
         """Return the login behind an alias, with the role of its last use; None if its mount is gone."""
         mount = self._reader.view.router.auth_mounts.get(alias.mount_accessor)
+        # `_by_alias` has the users and AppRoles that have been read, so call `read_of` or `read_all` first.
         if mount is None or alias.id in self._by_alias:
             return self._by_alias.get(alias.id)
         # No record belongs to this alias alone. Without an external provider, nothing else can give it policies.
@@ -197,8 +198,10 @@ class Logins:
         )
 
     async def _alias_name(self, login: Login) -> str:
+        # A user's alias has the user's name, and an AppRole's alias has its role id. Other logins have no alias of their own.
         if login.mount.type != "approle":
             return login.name if login.kind == "user" else ""
+        # With `is_shown=False`, the client needs no permission for this read. So the role id must never reach a response.
         found = await self._reader.call(login.mount, f"role/{login.name}/role-id", Operation.READ, is_shown=False)
         return str(found.get("role_id", ""))
 

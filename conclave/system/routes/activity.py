@@ -68,6 +68,7 @@ class _Place(NamedTuple):
 class ActivityOperations:
     """The client counts' part of `sys/`."""
 
+    # The web interface does not offer the paths that start like this (`Engine.unlisted`).
     unlisted = ("internal/",)
 
     @operation("internal/counters/config", read=True, works=Works.IN_NAMESPACES)

@@ -51,7 +51,7 @@ class Members:
         self._check: Callable[[Connection], Awaitable[None]] | None = check
         self._configured = list(settings.endpoints)
         self._advertised: list[str] = []
-        self._cluster_id = 0
+        self._cluster_id = 0  # as a configured address has last reported it; 0 before that
         self._files = tls.TlsFiles()
         self._connection: Connection | None = None
         self._connecting = asyncio.Lock()
@@ -133,12 +133,14 @@ class Members:
             if url not in self._configured:
                 raise Unreachable("etcd is unreachable") from error
             # A failed TLS handshake also looks like an unreachable member. A handshake of our own tells the two apart.
+            # It is not tried for a `unix://` address, or if gRPC connects through a proxy.
             is_direct = url.startswith("http") and not has_proxy()
             if isinstance(error, Unreachable) and is_direct:
                 problem = await tls.handshake_problem(url, self._files)
                 if problem:
                     raise _TlsMismatch(problem) from None
             raise
+        # The configured addresses define the cluster. An advertised address that leads to another cluster is passed over.
         if url in self._configured:
             self._cluster_id = response.header.cluster_id
         elif response.header.cluster_id != self._cluster_id:

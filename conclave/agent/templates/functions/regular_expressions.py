@@ -30,6 +30,7 @@ _PATTERN_PART: Final = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]|\$|
 """
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))", re.ASCII)
 """Matches `$$`, `${name}` or `$name` in a replacement. The name can be the number of a group."""
+# Matches a surrogate, which stands for a byte that is not valid UTF-8.
 _NOT_UNICODE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -64,6 +65,7 @@ def _matches(pattern: str, text: str) -> Iterator[Any]:
     previous_end = -1
     for found in _compiled(pattern).finditer(_NOT_UNICODE.sub("\ufffd", text)):
         spend(1)
+        # Only an empty match can end where the previous match has ended.
         if found.end() != previous_end:
             yield found
         previous_end = found.end()
@@ -126,6 +128,8 @@ def _split(pattern: str, text: str, count: int) -> list[str]:
     return [text[start:end] for start, end in zip(starts, ends, strict=True)]
 
 
+# A template passes the arguments in the order of each function's parameters. The exception is `of_two_strings`, which swaps
+# them: a template writes `regexMatch PATTERN TEXT`, and the lambda gets the text first.
 OWN: Final[Table] = {
     "regexMatch": of_two_strings(lambda text, pattern: bool(_find_all(pattern, text, 1))),
     "regexReplaceAll": _replace,

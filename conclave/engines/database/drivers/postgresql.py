@@ -131,6 +131,7 @@ class _Attempt(NamedTuple):
 class PostgreSql(Plugin):
     """A database server, reached through one of its databases."""
 
+    # `Plugin` describes these attributes. A role without creation statements is rejected, because there is no default.
     name_template = (
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time)'
         " | truncate 63 }}"
@@ -154,6 +155,7 @@ class PostgreSql(Plugin):
         "creation_statements": """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';\n"""
         'GRANT SELECT ON ALL TABLES IN SCHEMA public TO "{{name}}";',
     }
+    # The driver's module, and the extra of Conclave's package that installs it.
     library = ("asyncpg", "postgresql")
     feature = None
 
@@ -215,6 +217,7 @@ class PostgreSql(Plugin):
             share_seconds = seconds_left() / remaining  # An unresponsive host leaves time for the rest.
             if remaining > 1 and not address.connect_seconds:
                 share_seconds = min(share_seconds, HOST_SECONDS)
+            # Depending on `sslmode`, a host is tried with TLS, without it, or in both ways.
             for uses_tls in address.uses_tls:
                 try:
                     async with _limited_login():
@@ -346,6 +349,7 @@ class PostgreSql(Plugin):
 
     async def _as_sent(self, password: str, statements: Sequence[str]) -> str:
         """Return the value for `{{password}}`: the password's SCRAM verifier, or the password itself."""
+        # Unless the operator has chosen SCRAM, statements that may need the password as text are rejected.
         if self._is_scram_by_default:
             await scanned(statements, lambda: check_takes_verifier(statements))
         return scram_verifier(password) if self._is_scram else password
@@ -473,6 +477,7 @@ def _end_login() -> None:
 
 
 def _syntax(connection: Any) -> Syntax:
+    # Without `standard_conforming_strings`, a backslash within single quotes escapes the next character.
     is_standard = getattr(connection.get_settings(), "standard_conforming_strings", "on") == "on"
     return POSTGRESQL if is_standard else POSTGRESQL._replace(escaping="'")
 
@@ -482,6 +487,8 @@ def _code(error: Exception) -> str:
 
 
 def _login_error(failures: Sequence[Exception]) -> type[Exception]:
+    # `NotReady` makes the engine repeat the call. The other two tell a rotation whether the password is wrong. `NotAdmitted`
+    # says nothing about it, so a wrong password gets the plain base class, `NotReached`.
     if any(map(_is_transient, failures)):
         return NotReady
     if any(map(_is_wrong_password, failures)):

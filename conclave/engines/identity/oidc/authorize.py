@@ -59,6 +59,7 @@ class Authorize(Application):
 class AuthorizeOperations(Engine):
     """The operations that begin a sign-in."""
 
+    # Even a read stores a ticket, so it needs `writes=True`.
     @operation("oidc/provider/{name}/authorize", read=Authorize, update=Authorize, writes=True)
     def authorize(self, ctx: RequestContext, name: str, body: Authorize) -> Response:
         """Return an authorization code for the caller's entity; it works once, within five minutes."""
@@ -116,7 +117,8 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
     _check_parameters(client, body)
     scopes = oauth.granted_scopes(ctx, provider, body.scope)
     entity = oauth.assigned_entity(ctx, client, token.entity_id, error_code="access_denied")
-    # The token's age includes the time that the cluster's time has missed, as in a pause of all nodes.
+    # The cluster's time can miss real time, as in a pause of all nodes. `by_wall_clock` moves the token's creation back by
+    # that much, so that its age includes the pause. The result is still a cluster's time; `to_wall` makes it a date.
     logged_in_ns = token.by_wall_clock(ctx.view).created_ns
     if body.max_age is not None and ctx.now_ns - logged_in_ns > body.max_age * NANOSECONDS:
         raise OAuthError("max_age_violation", "active re-authentication is required by max_age")

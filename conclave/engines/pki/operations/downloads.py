@@ -72,6 +72,7 @@ class DownloadOperations(Engine):
         form = _form(ctx)
         if issuer is None:
             return _file(b"", _CERTIFICATE_TYPES[form])
+        # As with CRLs (`_TRIMMED`), PEM ends with a newline only at the paths with an issuer.
         if form == "der":
             content = issuer.der
         elif issuer_ref:
@@ -262,6 +263,7 @@ class _CrlDownload:
         return is_restore_recent and crl.number < lowest_number(ctx)  # A lower number is from before the restore.
 
     async def _respond_after_build(self) -> Response:
+        # Once the CRL is built, the remaining rounds do not sleep. If the time runs out, the stored CRL is used, if any.
         for _ in range(int(REBUILD_SECONDS_MAX / _POLL_SECONDS)):
             if self._is_build_imminent():
                 await asyncio.sleep(_POLL_SECONDS)

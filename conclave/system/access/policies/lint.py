@@ -5,8 +5,7 @@ There are two main kinds. A rule or a capability may match no request, as `secre
 `patch`. Such a rule is never rejected: for example, its mount may be enabled later.
 
 The *literal start* of a rule is its path up to the first wildcard or template: `secret/data/` of `secret/data/+/db`. It
-decides the rule's namespace and mount. A rule is *open* (`is_open`) if its path goes on after that start. A rule may begin
-with the path of a child namespace; `within` is its literal start without that path.
+decides the rule's namespace and mount. A rule is *open* (`is_open`) if its path goes on after that start.
 """
 
 from collections.abc import Callable, Container, Iterator
@@ -104,6 +103,8 @@ def warnings_for(
         place = (router, literal) if below is None else below(literal, is_open=is_open)
         if place is None:
             return
+        # A rule may begin with the path of a child namespace. `within` is its literal start without that path: for the
+        # rule `team/secret/data/*` and the namespace `team/`, it is `secret/data/`.
         rule_router, within = place
         if is_open and any(rule_router.starting_with(within, after=within)):
             return  # The wildcard can match the rest of a mount's path.
@@ -202,8 +203,12 @@ def _kv_mistakes(kv: _KvRule, listed: Container[str], *, is_full: bool) -> Itera
     operations = KV_V2_DIRECTORIES.get(kv.directory, ())
     has_listings = not operations or "list" in operations
     is_denial = "deny" in capabilities
-    # A path that ends in a slash matches only listings. A denial of it is useful where the folder can be listed; anywhere
-    # else, it must be meant for the folder's secrets. Any other rule is meant for them if it has a capability for secrets.
+    # A path that ends in a slash matches only listings. So it is a mistake if the rule is meant for the folder's secrets:
+    #
+    #   deny on secret/metadata/app/   correct: it denies the listing
+    #   deny on secret/data/app/       a mistake: `data/` has no listings
+    #   list on secret/metadata/app/   correct
+    #   read on secret/metadata/app/   a mistake: `read` is a capability for secrets
     is_about_secrets = not has_listings if is_denial else not _ON_SECRETS.isdisjoint(capabilities)
     if path.endswith("/") and is_about_secrets:
         yield f'covers no secret, because it names only a folder; write "{path}*"'
@@ -212,6 +217,7 @@ def _kv_mistakes(kv: _KvRule, listed: Container[str], *, is_full: bool) -> Itera
     if not has_listings:
         yield from _idle_listing(kv, listed, is_full=is_full)
     wanted = capabilities & _ON_SECRETS
+    # `KV_V2_DIRECTORIES` does not list "create". It counts wherever "update" does.
     can_create = "create" in wanted and "update" in operations
     if wanted and capabilities.isdisjoint(operations) and not can_create:
         yield f'grants no request: {kv.mount_path}{kv.directory}/ needs "{operations[0]}"'

@@ -46,6 +46,7 @@ class Record(NamedTuple):
         """Return its values; a setting that does not exist yet has none."""
         if self.collection is None:
             return await self.place.read_if_set(self.endpoint, self.place.path)
+        # `is_record` means that a page may read the item unasked. Not every `Record` has such an endpoint.
         if self.endpoint.is_record:
             return await self.place.read(self.endpoint, self.place.path)
         # A page must not read this item by itself: it has no read, or that has a side effect or returns a secret. So the page
@@ -66,6 +67,7 @@ async def record_page(record: Record) -> Response:
     can_edit = _can_edit(record, is_unset=is_unset)
     deletion = endpoint.calls.get(Operation.DELETE)
     can_delete = not is_unset and place.allows(deletion, place.path)
+    # An item that the page must not read by itself gets a link to its read instead.
     is_read_on_request = not endpoint.is_record and place.allows(endpoint.read, place.path)
     # `main_use` is empty if grants do not cover this kind of record, which then has no page of members.
     has_members_page = bool(name and answers.main_use(place.ctx))
@@ -102,6 +104,7 @@ def _operation_paths(record: Record) -> dict[Endpoint, str]:
 def _can_edit(record: Record, *, is_unset: bool) -> bool:
     """Whether the page offers the edit form. The first write of a setting may also be a creation."""
     place = record.place
+    # Without a named capability, `allows` accepts "create" or "update".
     if is_unset:
         return place.allows(record.endpoint.update, place.path)
     return record.endpoint.is_editable and place.allows(record.endpoint.update, place.path, "update")
@@ -149,6 +152,7 @@ async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Re
     back = place.url(place.path)
     trail = [*place.trail(collection), (record.title, back)]
     title = f"Edit {name}" if name else record.title
+    # `is_new` would make the template submit to the action that creates an item. Even an unset setting is saved here.
     return place.render("form", status=form.status, title=title, trail=trail, form=form, is_new=False, back=back)
 
 

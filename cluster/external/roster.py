@@ -188,6 +188,7 @@ class Roster:
         return any(self._clocks.awaits(each.cluster_address, each.clock) for each in said)
 
     # -- the store; these raise `StoreError` --
+    # `Change(key, old, new)` takes effect only if the key still has the value `old`. None stands for an absent key.
 
     async def read(self) -> None:
         """Read the registrations."""
@@ -214,13 +215,15 @@ class Roster:
         self, announce: Announce, stored: dict[str, bytes], *, is_listening: bool, is_heard: bool
     ) -> None:
         """Write this node's registration, if the stored one is outdated or due for renewal."""
-        # A registration is not encrypted, so it leaves out the archives and their names. It also outlives its node, so it
-        # must not claim that this cluster is running as a confirmed primary.
+        # A registration is not encrypted. So it leaves out the archives and their names, and `unsealing`, a random
+        # number that only members may know. It also outlives its node, so it must not claim that this cluster is
+        # running as a confirmed primary.
         snapshots = structs.replace(announce.snapshots, archived_index=0, archives=(), is_confirmed_primary=False)
         public = structs.replace(announce, unsealing=0, snapshots=snapshots)
         proof = self._proof(self._raft_id, announce)
         key = records.node_key(announce.cluster_address)
         previous = self._own
+        # Other changes of the announcement, such as a new last index, are no reason to write before the renewal is due.
         is_current = (
             previous is not None
             and stored.get(key) == records.encode(previous)
@@ -232,8 +235,9 @@ class Roster:
         # After a fault of the store, the node writes in any case, because a successful write ends the fault.
         if is_current and not is_due and not self._stored.fault:
             return
-        # A new serial shows the other nodes that this one still runs, but adds a value to a store that keeps old
-        # values. If the other nodes get this node's frames, they need no such sign, so the same value is written again.
+        # A registration's `serial` counts its changes, so a new one shows the other nodes that this one still runs. But
+        # each change fills a store that keeps old values (`has_history`), as etcd does. If the other nodes get this
+        # node's frames, they need no such sign, so the same value is written again.
         repeats_previous = is_current and is_heard and self._stored.has_history
         if self._own is None or not repeats_previous:
             serial = 0 if previous is None else previous.serial + 1

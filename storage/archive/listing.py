@@ -53,6 +53,7 @@ class Listing:
         numbers = array("q", stamps)
         sizes = array("q", [stamp.size_bytes for stamp in stamps.values()])
         stored = array("q", [stamp.stored_ns for stamp in stamps.values()])
+        # A move to cold storage changes no stamp, so `_cold` is updated before the early return.
         self._cold[span] = bytes(stamp.is_cold for stamp in stamps.values())
         if (numbers, sizes, stored) == (self._numbers[span], self._sizes[span], self._stored[span]):
             return
@@ -65,6 +66,7 @@ class Listing:
             # A segment that was listed before keeps its link. For a new one the slice is empty, so it starts as unread.
             old_links = (self._links[self._span(number, number)] for number in stamps)
             self._links[span] = b"".join(link or bytes([Link.UNREAD]) for link in old_links)
+        # These change last, because `stamp`, `mark` and `_span` above must still see the old segments.
         self._numbers[span] = numbers
         self._sizes[span] = sizes
         self._stored[span] = stored
@@ -93,6 +95,7 @@ class Listing:
 
     def is_in_order(self, first: int, last: int) -> bool:
         """Tell whether the segments of a range were stored in the order of their numbers, and not after the newest."""
+        # The newest is the listed segment with the highest number, even if it is outside the range.
         stored = (self._stored[self._span(first, last)] + self._stored[-1:]).tolist()
         return stored == sorted(stored)
 

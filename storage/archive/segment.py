@@ -3,10 +3,10 @@
     "CNCLSEG" | version (1 byte) | msgpack [header, entries] | tag (32) | SHA-256 of all that (32)
 
 An *archive* is a continuous backup of the log. One cluster writes it, the *owner*. Another cluster takes it over with a
-*claim*: the first segment with the new owner. A *key term* is the number of a key in the barrier's keyring.
+*claim*: the first segment with the new owner.
 
 A *base* is a snapshot file in the archive. A *replay* restores a state: it applies the entries of consecutive segments to a
-base, and stops at a chosen date or index, the *cut*. The *tag* is a MAC under a key of the barrier.
+base, and stops at a chosen date or index, the *cut*.
 
 A regular base only shortens replays: the entries continue across it. After a restore, an import or lost entries, the state no
 longer follows from the earlier entries. The writer then appends a *reset*: a segment with a new base, which no replay
@@ -14,9 +14,10 @@ crosses.
 
 Rules it enforces:
 
-* A header has the checksums of the previous segment and of the newest base. So the tag of one segment authenticates
-  everything that a replay up to it reads.
-* The tag's key term exists before the segment's first entry, so the keyring at any cut has it.
+* The *tag* is a MAC under a key of the barrier. A header has the checksums of the previous segment and of the newest base.
+  So the tag of one segment authenticates everything that a replay up to it reads.
+* A *key term* is the number of a key in the barrier's keyring. That of the tag exists before the segment's first entry, so
+  the keyring at any cut has it.
 * A *date* is a time of the wall clock, in nanoseconds since 1970. Dates never go back, except at a reset.
 """
 
@@ -78,7 +79,7 @@ class Base(Struct, frozen=True, array_like=True):
         first_segment: where its replay begins. Segments continue during its upload, so this can be before `segment`.
         segment: the first one that names it.
         since_ns: the first date that is restored from it.
-        gap_since_ns: the start of a gap that ends at `since_ns`; 0 if there is none. A writer sets it if all else is lost.
+        gap_since_ns: the start of a gap that ends at `since_ns`; 0 if there is none. See `_reset`.
         is_reset: whether it replaces the state, instead of following from the earlier entries.
     """
 
@@ -113,7 +114,7 @@ class Header(Struct, frozen=True, array_like=True):
         stored_generation: see `generation`; 0 in the segments of release 0.3.0.
         is_primary: whether its owner is a DR primary, which a claim would demote.
         is_final: whether it completes a demotion, so that its owner has no later writes.
-        breaks: with a primary's new base, pairs of cluster times between which its log has no entry.
+        breaks: with a primary's new base, the cluster times at which pauses in its log start and end.
         retention: its owner's `interval` in seconds, and `retain`. A claim without a base repeats the previous ones.
     """
 
@@ -283,7 +284,7 @@ def next_segment(
         base: a new one. Without a reset, `previous` must have reached its index.
         reset_ns: the date of `base`, if the entries follow that instead of `previous`. Another owner needs it.
         generation: the owner's; raised to what `previous` requires.
-        active_term: the key term after the last entry, if it is known. No record may show it yet.
+        active_term: the active key term of a keyring that the last entry stores; 0 without one.
 
     Raises:
         WrongKey: the keyring lacks the key term for the tag.
@@ -299,6 +300,9 @@ def next_segment(
             # Dates never go back, and each entry must be later than `since_ns`, which this segment does not cover.
             date_ns = max(date_ns, entry.date_ns, header.since_ns + 1)
             dated.append(Entry(entry.index, entry.term, date_ns, entry.data))
+    # The key term for the next segment's tag must exist at the end of this segment. `keyring.active` can be newer than
+    # that, so the term comes from the entries. The records of an entry that stores a new keyring can still have the
+    # previous term; `active_term` then has the new one.
     next_key_term = max(header.key_term, _last_key_term(dated), active_term)
     if previous is None:
         generation_min = 1
@@ -350,6 +354,7 @@ def _continued(previous: Segment | None, base: Base | None) -> Header:
     assert previous is not None, "an archive begins with a reset"
     old = previous.header
     if base is not None:
+        # Dates from the end of `previous` on are restored from the new base. So that base must have no later entry.
         assert old.base.index <= base.index <= old.last.index, "a base serves each date of the segments that name it"
         base = structs.replace(base, segment=old.number + 1, since_ns=old.until_ns)
     base = base or old.base
@@ -375,6 +380,8 @@ def _reset(previous: Segment | None, base: Base | None, owner: str, date_ns: int
     claims = old.claims if old else ()
     if old is None or old.owner != owner:  # A new owner's first segment is its claim.
         claims = (*claims, number)
+    # A *gap* is a period to which no replay can restore. It usually starts at the end of the previous segment. But if
+    # the archive is empty or has no restorable dates, the writer has already put the start into `base`.
     gap_since_ns = base.gap_since_ns
     # Dates are whole nanoseconds, so there is no gap if the reset has the very next date.
     if not gap_since_ns and old and old.until_ns + 1 < date_ns:
@@ -398,7 +405,7 @@ def _reset(previous: Segment | None, base: Base | None, owner: str, date_ns: int
 
 
 def _last_key_term(entries: Sequence[Entry]) -> int:
-    """Return the key term of the last record, or 0. The writer's active term can be newer than the entries."""
+    """Return the key term of the last record that the keyring has encrypted, or 0."""
     for entry in reversed(entries):
         for key, value in reversed(WriteSet.decode(entry.data).puts):
             if key not in CLEAR_KEYS:

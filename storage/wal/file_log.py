@@ -74,6 +74,8 @@ PAGE_BYTES: Final = 4096
 """Zeros in one write. Larger writes make larger units in the kernel's memory, and each later sync then writes and counts
 the whole unit: 1 MiB and 1.2 ms instead of 4 KiB and 0.3 ms, on Linux 6.18."""
 
+# The module's docstring has these layouts. The *before index* and *before term* are those of the last compacted entry.
+# A hard state takes three of the 8-byte fields.
 _BASE: Final = struct.Struct(">B?QQQQQQ")
 _APPEND: Final = struct.Struct(">B?QQQQ")
 _COMPACT: Final = struct.Struct(">BQQ")
@@ -238,7 +240,7 @@ class FileLog(LogStore):
         if entries:
             check_append(before, entries)
         self._roll_segment()
-        offset = self._offset
+        offset = self._offset  # of this batch; `_roll_segment` may have changed it, and `_write` advances it
         body, starts = _append_body(hard_state, entries)
         # The new entries replace all entries from their first index on.
         kept = before.cut(entries[0][INDEX] - 1) if entries else before
@@ -256,6 +258,7 @@ class FileLog(LogStore):
             origin = (self._segments[-1].number << _POSITION_BITS) | (offset + BATCH_HEAD_BYTES)
             contents.positions = contents.positions.extended(entries[0][INDEX], [origin + start for start in starts])
             self._segments[-1].last_index = max(self._segments[-1].last_index, entries[-1][INDEX])
+            # The view grows last, so a reader on another thread finds a position for each entry that it sees.
             contents.view = kept.extended(entries)
 
     @override
@@ -299,6 +302,7 @@ class FileLog(LogStore):
         """Begin a new segment that records the reset, then delete the older ones."""
         contents = self._contents
         before = contents.view
+        # The view changes first, because `_begin_segment` writes it to the new segment's BASE.
         contents.view = LogView(index, term, index)
         try:
             self._begin_segment(hard_state or contents.hard_state, is_reset=True)
@@ -403,6 +407,7 @@ class FileLog(LogStore):
         content = file_head(number, self._sequence, self._chained) + batch + identity
         path = self._directory / f"{number:016x}.log"
         file = self._create(path, content)
+        # The thread fills the old segment, and `_end_filling` sets `_filled`. So it must end before that is set below.
         if self._filling is not None:
             self._end_filling(self._filling)
         self._descriptors[number] = file
@@ -606,7 +611,7 @@ def _replay_body(contents: _Contents, body: bytes, segment: _Segment, origin: in
             _replay_append(contents, body, segment, origin)
         case _Kind.COMPACT:
             _, index, term = _COMPACT.unpack(body)
-            # The segment with this entry's term may be deleted.
+            # The term comes from the batch, because the segment with the entry at `index` may have been deleted.
             contents.view = contents.view.compacted(index, term)
         case _Kind.IDENTITY:
             contents.identity = body[1:]

@@ -47,6 +47,7 @@ class _Revised:
 def look(remote: Remote, folder: Folder, path: str) -> Seen | None:
     """Return the state of a secret; None if there is none."""
     # The query asks Conclave for the revision. It also keeps a proxy's cache from responding.
+    # On a mount without versions, `api_path` omits "metadata", so this reads the secret's data.
     content = remote.read(folder.api_path("metadata", path), Raw, {"revision": "true"})
     if content is None:
         return None
@@ -80,6 +81,8 @@ def move_on_server(remote: Remote, fields: dict[str, str], *, is_dry_run: bool) 
 
 def has_arrived(remote: Remote, target: Folder, path: str, source: Seen) -> bool:
     """Tell whether the target's newest version is the one that a versioned source had."""
+    # If the response of a server's move is lost, the repeated request finds no source. This then shows that the move
+    # has happened. A version is recognised by the time at which it was written.
     assert isinstance(source.content, State), "the mount has versions"
     found = read_state(remote, target, path)
     return found is not None and found.written_time == source.content.written_time
@@ -91,6 +94,8 @@ def touch(remote: Remote, folder: Folder, path: str) -> None:
     Raises:
         Changed, Refused: see their classes.
     """
+    # A move touches its target. If another client moves that target away at the same time, its `remove` then fails.
+    # Otherwise, a move from A to B and one from B to A could both remove their source.
     seen = look(remote, folder, path)
     if seen is None:
         raise Changed

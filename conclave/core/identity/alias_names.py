@@ -33,6 +33,7 @@ CASE_OPTION: Final = "names_ignore_case"
 SPELLINGS_MAX: Final = 64
 """Limit of the aliases at one mount that differ only in case, because a lookup reads all of them."""
 CASE_ADVICE: Final = f"if case does not matter, set the auth mount's option {CASE_OPTION} to true"
+# The warning of an import about a mount that `is_undecided`. The import splits it at "; " into a reason and a remedy.
 UNDECIDED: Final = (
     "a user's e-mail address matches its alias in any ASCII case unless the claim is sub, "
     "but groups and other names must match exactly; "
@@ -64,6 +65,8 @@ class AliasIndex:
 
     __slots__ = ("_directory", "_find", "_has_exact_keys", "_ignores_case", "_storage")
 
+    # `directory` is "alias_key" for the aliases of entities, and "group_alias_key" for those of groups. So the exact
+    # keys of entities lie in the same directory as their other records.
     def __init__(
         self,
         storage: Records,
@@ -94,6 +97,8 @@ class AliasIndex:
 
     def in_any_case(self, mount_accessor: str, name: str) -> list[Alias]:
         """Return the aliases that a name matches if case is ignored, the oldest first."""
+        # Exact keys are not read here, so an alias that has only an exact key matches only its own spelling. Comparing
+        # positions keeps a name with one of the `_SYMBOLS` apart from the name that has a letter there.
         lower_case_key = self._keys(mount_accessor, name)[-1]
         found = self.at(lower_case_key, mount_accessor, name)
         return [alias for alias in found if _symbol_positions(alias.name) == _symbol_positions(name)]
@@ -161,6 +166,8 @@ class AliasIndex:
 
     def _keys(self, mount_accessor: str, name: str) -> list[str]:
         """Return the paths of the records that may list a name. The last is always that of the name in lower case."""
+        # For an entity's alias, "Alice" gives its exact key and the key of "alice". For "alice", both are the same
+        # record.
         names = dict.fromkeys((name, name.lower()) if self._has_exact_keys else (name.lower(),))
         return [f"{self._directory_of(mount_accessor)}/{hash_text(each, 'conclave-alias')}" for each in names]
 

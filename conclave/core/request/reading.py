@@ -203,6 +203,8 @@ class Reader(ABC):
         self._step(first_step, self._waiting, batch)
         self._step(self._perform, batch.checked, batch)
         self._step(self._format, batch.performed, batch)
+        # These reads are unfinished. They begin again as new `Read`s at the front of the queue, because the next batch
+        # has another view.
         left = batch.performed + batch.checked
         served = len(batch.audited) + len(batch.unaudited)
         # If time ran out, the next batch takes only as many reads as this one has served. Otherwise the limit doubles.
@@ -248,21 +250,26 @@ class Reader(ABC):
         request = read.request
         read.route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
         plan, routed, view = read.route
+        # These are not ordinary reads: a write, a request about this node, one whose engine is still being imported,
+        # and in a worker, one that the plan rejects.
         is_other = plan.writes or plan.is_local or plan.is_loading or (plan.rejection and not self.has_all_routes)
         may_count = pipeline.rate_limiter.has_limits and not request.is_counted
         if is_other or (may_count and pipeline.is_limited(plan, routed, view)):
             batch.afterwards.append(partial(self._dispatch, request, read.done))
             return
         if not (batch.is_current or read.is_confirmed):
+            # `route_in` reuses the plan after the barrier if the state still has this revision.
             read.revision = view.transaction.revision.number
             batch.unconfirmed.append(read)
             return
         read.plan = plan
         read.is_audited = batch.styles is not None
-        read.began_ns = view.now_ns - view.ahead_ns
+        read.began_ns = view.now_ns - view.ahead_ns  # the cluster's time, converted to the wall clock
         if plan.may_have_effects or len(request.body) > LARGE_BODY_BYTES:
             read.own_audit = self._own_audit()
         try:
+            # `authorize` reports its decision to an audit. `own_audit` records the request at once. The read itself, as
+            # a `DeferredAudit`, only keeps the decision for its later lines. In a worker, `own_audit` is always None.
             read.token = pipeline.authorize(plan, routed, view, read.own_audit or read)
         except RequestError as error:
             forget_frames(error)
@@ -277,10 +284,15 @@ class Reader(ABC):
         assert read.route is not None, "it was planned"
         plan, request, view = read.route
         try:
+            # A read that was denied has its error in `outcome`, and its handler does not run.
             result = self._pipeline.perform(plan, request, view, read.token) if read.outcome is None else read.outcome
         except RequestError as error:
             forget_frames(error)
             result = error
+        # The first case that applies:
+        # * It has its own audit, or its result is a coroutine or slow to hash: it leaves the batch.
+        # * It has nothing to record, has a body, or is traced: it is finished now, with its audit lines if it needs any.
+        # * Any other read waits for `_format`, which makes its audit lines.
         if read.own_audit is not None or not fits_batch(result, read):
             self._pacer.read_count += 1
             batch.leave(self._finish_alone, read, result)
@@ -295,6 +307,8 @@ class Reader(ABC):
         batch.add(read, read.outcome, read.began_ns)
 
     def _end(self, batch: Batch) -> None:
+        # The audit write must precede `afterwards` and the responses: their callbacks may change keys, state or audit
+        # devices. `_confirm` may come first, because it passes its reads on only in a later iteration.
         if batch.unconfirmed:
             self._confirm(batch.unconfirmed)
         recorded = self._record(batch) if batch.audited else ()
@@ -333,6 +347,7 @@ class Reader(ABC):
 
 def fits_batch(result: Outcome | Later, read: Read) -> TypeGuard[Outcome]:
     """Tell whether a result is complete, and it and its request are quick to hash."""
+    # Without a `subject`, the batch makes no audit lines for the read. Nothing is hashed then, so sizes do not matter.
     if read.subject is not None and len(read.request.body) > LARGE_BODY_BYTES:
         return False
     if isinstance(result, Response):

@@ -143,6 +143,7 @@ class StaticRoleOperations(Engine):
         """Create or change a static role. A new role creates an access key; if the user has two, the older is deleted."""
         configured(ctx)
         async with _rotation(name).lock(ctx):
+            # `latest` reads in a new step, so it sees what the previous holder of the lock has stored.
             role = _changed(await latest(ctx, STATIC_ROLES.path(name), StaticRole), body)
             role = replace(role, user_id=await _user_id(client_of(ctx), role))
             _check_not_own(ctx, role)
@@ -198,6 +199,7 @@ async def run_task(ctx: MountContext, path: str) -> None:
     """Rotate the key of the role at this path if it is due, or finish its deletion, or clean up after the attempt there."""
     if path.startswith(_ATTEMPTS):
         async with locked(ctx, [path], _SUBJECT):
+            # A request that held the lock meanwhile may have stored a new attempt, and scheduled this task for later.
             if not await is_postponed(ctx, path):
                 await _settle(ctx, path)
                 await ctx.atomically(lambda step: _forget(step, path))
@@ -299,6 +301,8 @@ def _rotation(name: str) -> Rotation:
 
 async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
     """Give a role a new key, and store it."""
+    # The caller holds the role's lock. This second lock belongs to the IAM user, so it also excludes the task of an
+    # attempt, and the creation of another role for that user.
     path = role.attempt_path
     current_id = role.key.access_key if role.key else ""
     async with locked(ctx, [path], _SUBJECT):
@@ -306,6 +310,8 @@ async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
         earlier = await _settle(ctx, path)
         client = role.acting(client_of(ctx))
         listed = list(await list_keys(client, role.username))
+        # A user who has the mount's key is the mount's own user. That is stored, so that `_check_not_own` knows it,
+        # too.
         if await client_of(ctx).own_key_id() in listed:
             await ctx.atomically(lambda step: store_own_user(step, role.user_id))
             raise own_account_error("username")
@@ -318,6 +324,8 @@ async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
             attempt = Attempt(replace(role, key=None), intent) if intent else earlier
             await ctx.atomically(lambda step: _begin(step, attempt) if attempt else _forget(step, path))
 
+        # The cleanup after this attempt never deletes these keys. They include the current key even if IAM has not
+        # listed it.
         known_ids = [current_id, *listed] if current_id else listed
         key = await create_recorded(client, role.username, known_ids, record, deleted_id=outdated)
 

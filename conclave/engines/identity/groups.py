@@ -117,7 +117,13 @@ class Groups(Records[Group, WriteGroup]):
         entity_ids = body.member_entity_ids
         changed = partial(_changed, body=body, kind=_type_after(before, body))
         group = before or new_group(self.ctx, body.name)
+        # A request that sets the entities takes one of three ways:
+        # * The group is small before and after: the list goes into the group's record, in this step.
+        # * Otherwise, with `OneMember`: only that membership changes, in this step. The list is ignored.
+        # * Otherwise: `_save_later` replaces all entities, which can take several steps.
         if entity_ids is not None:
+            # `lists_all` is false if the group has, or may have, entities outside its record, or if a change in several
+            # steps is in progress.
             needs_index = len(entity_ids) > ENTRIES_MAX or (before is not None and not groups.lists_all(before))
             if needs_index:
                 # An inner request, such as that of `sys/access/add-member`, names only the entity that joins or leaves.
@@ -147,6 +153,7 @@ class Groups(Records[Group, WriteGroup]):
             if self._searched is None:
                 self._searched = await self._count_all()
             return self._searched[group.id]
+        # A group's entities are those in its record together with those in the index.
         count = self.store.groups.index.count(group.id, COUNTED_AT_ONCE_MAX)
         if count < COUNTED_AT_ONCE_MAX:
             return len(group.member_entity_ids) + count

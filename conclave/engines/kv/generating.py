@@ -94,6 +94,7 @@ def rotate(ctx: MountContext, path: str, secret: Secret, chosen: Collection[str]
             )
     before = data_of(ctx.storage, path, secret, secret.current_version) if secret.current_version else b"{}"
     data = bounded(merge_patch(before, json.encode({key: ctx.password(policy) for key, policy in keys.items()})))
+    # Only a rotation of all keys starts a new period.
     if keys == upkeep.generate:
         upkeep = structs.replace(upkeep, rotated_ns=ctx.wall_ns)
     secret = structs.replace(secret, upkeep=upkeep)
@@ -107,6 +108,7 @@ def rotate(ctx: MountContext, path: str, secret: Secret, chosen: Collection[str]
 def _check_lifetime(ctx: Context, secret: Secret) -> None:
     upkeep = secret.upkeep or NO_UPKEEP
     lifetime_seconds = delete_after_seconds(secret, load_config(ctx))
+    # `due_ns` is 0 without automatic rotation, and the lifetime is 0 if versions are never deleted.
     if upkeep.due_ns and 0 < lifetime_seconds <= upkeep.rotation_period_seconds:
         raise InvalidRequest(
             f"rotation_period must be shorter than delete_version_after ({format_duration(lifetime_seconds)}), "
@@ -121,7 +123,9 @@ async def run(ctx: MountContext, path: str) -> None:
     """Rotate a secret that is due. After a failure, the core runs the task again."""
 
     def rotate_if_due(step: MountContext) -> None:
-        if (step.planned(TASKS + path) or 0) > step.now_ns:  # A request has just moved the task.
+        # `planned` is the time at which the task is due, or None. If that is in the future, a request has just moved
+        # it.
+        if (step.planned(TASKS + path) or 0) > step.now_ns:
             return
         # A missing secret counts as one without a rotation, so `plan` cancels its task.
         secret = load(step, path) or Secret(created_ns=0, updated_ns=0)
@@ -141,6 +145,8 @@ async def run(ctx: MountContext, path: str) -> None:
 def next_ns(ctx: Context, secret: Secret) -> int:
     """Return the cluster's time of the next automatic rotation; 0: never."""
     upkeep = secret.upkeep or NO_UPKEEP
+    # `Upkeep.due_ns` is the end of the period by the wall clock. It is 0 without a period or generated keys, and
+    # `from_wall` keeps that 0.
     due_ns = ctx.from_wall(upkeep.due_ns)
     expiry_ns = _expiry_ns(secret)
     expires_before_rotation = 0 < expiry_ns <= due_ns

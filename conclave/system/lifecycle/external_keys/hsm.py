@@ -45,8 +45,7 @@ log = logging.getLogger(__name__)
 RESTART_SECONDS: Final = 1.0
 """The pause after a failed login; calls get its fault meanwhile. It doubles with each further one."""
 RESTART_SECONDS_MAX: Final = 30.0
-"""The longest pause after a failed login. It is also how long a process is kept despite "unclear" faults, once a new process
-has had such a fault, too. The cause is then probably bad input, and no broken device."""
+"""The longest pause after a failed login, and how long `Hsm._run` keeps a process despite "unclear" faults."""
 EXIT_SECONDS_MAX: Final = 1.0
 """The time to log out, before the process is killed."""
 PROCESSES_MAX: Final = 48
@@ -77,7 +76,8 @@ class Libraries:
 
     def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = ()) -> None:
         self.rejected: deque[LoginDigest] = deque(maxlen=REJECTED_PINS_MAX)
-        # Each name of a token has a lock, and so has its serial number.
+        # A login takes two locks: that of its name for the token (`Hsm._log_in`), and then that of the token itself
+        # (`Hsm._try_pin`).
         self.login_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
@@ -155,6 +155,12 @@ class Hsm(Holder):
         if self._is_closed:
             return _CLOSED
         now = asyncio.get_running_loop().time
+        # The fault of a call in the existing process decides what follows:
+        # * No fault, "call" (bad input) or "key" (the key cannot be used): the result is returned.
+        # * "pin" (the PIN is rejected): the result is returned, and `_ask` has stopped the process.
+        # * "session" (no working session): a new process logs in, and the call is repeated once.
+        # * "unclear" (a broken device, or bad input): like "session". But if a new process has recently had this fault,
+        #   too, bad input is the likely cause. The process is then kept, and the result is returned.
         if self._process is not None:
             result = await self._ask(call, CALL_SECONDS_MAX)
             has_session_ended = result.fault == "session"
@@ -162,6 +168,7 @@ class Hsm(Holder):
             if not (has_session_ended or may_new_process_help):
                 return result
             await self._stop()
+        # There is no process now. `_ask` starts one for the login.
         if now() < self._next_login_at:
             return self._failed_login
         login_result = await self._log_in(login)
@@ -182,6 +189,7 @@ class Hsm(Holder):
         if importlib.util.find_spec("pkcs11") is None:
             return Result(fault="session", reason=f"the active node lacks a library; {install_advice('pkcs11')}")
         digest = login_digest(self._settings)
+        # Logins with the same name for the token take turns, so each sees whether the previous one's PIN was rejected.
         async with self._libraries.login_locks.setdefault(digest.token, asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
@@ -245,6 +253,7 @@ class Hsm(Holder):
         if self._running is not None:
             await asyncio.wait([self._running], timeout=EXIT_SECONDS_MAX)
         if self._running is not None and self._process is not None:
+            # The call has not ended in time. Killing the process makes it fail, and so releases the lock.
             self._process.child.kill()
         async with self._lock:
             await self._stop()

@@ -100,6 +100,9 @@ class PrimaryOperations:
     vault: Vault
     archives: Archives
 
+    # With `Works.ON_SECONDARY`, a route is also served on a secondary and in a stopped cluster, and accepts a DR operation
+    # token. So each handler checks the cluster's role itself.
+
     @operation("replication/dr/primary/enable", update=PrimaryEnable, sudo=True, works=Works.ON_SECONDARY)
     def enable_primary(self, ctx: RequestContext, body: PrimaryEnable) -> Response:
         """Make this cluster a primary, whose secondaries follow one of its archives."""
@@ -124,6 +127,7 @@ class PrimaryOperations:
         require_no_stop(ctx.view)
         _require_primary(ctx)
         store_role(ctx.view, Role())
+        # `revoke_all_but` ends all pairings except the given ones, and rotates the encryption key.
         revoke_all_but(self.vault, ctx, {})
         return Response()
 
@@ -181,7 +185,7 @@ class PrimaryOperations:
         if len(others) >= SECONDARIES_MAX:
             raise InvalidRequest(f"a primary has at most {SECONDARIES_MAX} secondaries; revoke one first")
         if before:
-            revoke_all_but(self.vault, ctx, others)
+            revoke_all_but(self.vault, ctx, others)  # This ends `before`, and rotates the encryption key.
         store_pairings(ctx.view, others | {name: pairing})
         return pairing
 
@@ -189,6 +193,8 @@ class PrimaryOperations:
     async def revoke_secondary(self, ctx: RequestContext, body: Revocation) -> Response:
         """Revoke a secondary, and rotate the encryption key, so that the secondary cannot read later writes."""
         vault = self.vault
+        # `conclude` runs the last step like `atomically`, and returns the complete response, with the request's
+        # warnings.
         response = await ctx.conclude(lambda step: self._revoke(core_context(step), body))
         # The warning says until when the old key validates batch tokens. But until the commit, that key may have issued a
         # token that expires later. So the time is worked out again, unless this node has been sealed meanwhile.
@@ -228,9 +234,12 @@ class PrimaryOperations:
         gate = self.vault.role_gate
         if read_archives(ctx.view)[_require_primary(ctx).archive].is_behind or gate.doubt == BEHIND:
             raise InvalidRequest(BEHIND)
+        # `is_requested=False` asks whether scheduled calls to external systems wait, as opposed to those that clients
+        # cause.
         if not gate.reason_to_wait(is_requested=False):
             ctx.warn("nothing was waiting; if the archive cannot be read now, this outage will hold no job")
-        # Without names, `without` only ends the wait after a `raft recover`, and only if no archive has lost writes.
+        # After a `raft recover`, jobs also wait for the operator. `without()` ends that wait, unless an archive has
+        # lost writes. `is_resumed` stores the operator's declaration that no secondary was promoted.
         loss = read_loss(ctx.view).without()
         store_loss(ctx.view, structs.replace(loss, is_resumed=True))
         # `resume` may start jobs, which must not happen within this step. It gets the present `check_count`, so that it does
@@ -246,6 +255,7 @@ class PrimaryOperations:
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("the response of a demotion cannot be wrapped, because a secondary stores no tokens")
         if body.force:
+            # In a stopped cluster, this raises unless the request would still be permitted after the lost writes.
             await self.archives.require_lasting_rights(ctx, self.vault.role.archive)
             await ctx.atomically(lambda step: self._demote_at_once(core_context(step)))
             return Response({"last_dr_wal": self.vault.role.last_segment})
@@ -256,6 +266,11 @@ class PrimaryOperations:
         demoter = self.archives.archiver.demoter if self.archives.archiver else None
         if demoter is not None:
             await asyncio.wait([demoter.task], timeout=ARCHIVE_SECONDS_MAX)
+        # Now the role tells the outcome:
+        # * still `is_demoting`, or this node is sealed: the demotion is unfinished, and the client repeats the request.
+        # * a secondary without `last_segment`: another cluster has taken the archive over.
+        # * no secondary, and no `last_segment`: this cluster was promoted during the wait.
+        # * with `last_segment`: all writes are archived.
         if vault.role.is_demoting or vault.is_sealed:
             raise _delayed(UNFINISHED, demoter.writer if demoter else None)
         if not vault.role.last_segment:

@@ -52,6 +52,7 @@ class Call(NamedTuple):
     @property
     def loss(self) -> str:
         """What a person must confirm before it runs; empty if it destroys nothing."""
+        # The hint is the sentence to confirm. "" says that nothing is lost, and None leaves it to the guess below.
         if self.hints.destroys is not None:
             return self.hints.destroys
         is_suspect = self.declared.writes and _DESTRUCTIVE.search(PLACEHOLDER.sub("", self.declared.pattern))
@@ -101,12 +102,14 @@ class Endpoint(Struct, frozen=True, eq=False):
 
     @property
     def is_setting(self) -> bool:
+        # A write with the hint `wipes` destroys so much that it must be confirmed by typing its path. It is no setting.
         is_written = self.update is not None and self.update.declared.writes and not self.update.hints.wipes
         return self.is_record and not self.placeholders and is_written
 
     @property
     def is_editable(self) -> bool:
         """Whether it is a record whose write changes it, and has a field that a form can show."""
+        # The hint `edits` is False for a write that only creates, or that replaces a record with a new secret.
         if not self.is_record or self.update is None or not self.update.hints.edits:
             return False
         return any(not field.is_ignored and not field.is_hidden for field in self.fields)
@@ -268,7 +271,9 @@ def _offered(endpoints: Mapping[str, Endpoint], unlisted: tuple[str, ...]) -> It
         if has_optional_placeholder:
             continue
         is_second_spelling = endpoint.handlers <= seen
+        # An endpoint with a list never counts as public, even if it needs no token.
         is_public = not any(call.declared.authenticated or kind.is_listing for kind, call in endpoint.calls.items())
+        # `unlisted` has the starts of the patterns that are for machines, or have pages elsewhere.
         if not (is_second_spelling or is_public or endpoint.pattern.startswith(unlisted)):
             yield endpoint.pattern
         seen |= endpoint.handlers
@@ -277,6 +282,7 @@ def _offered(endpoints: Mapping[str, Endpoint], unlisted: tuple[str, ...]) -> It
 def _collections(
     engine: type[Engine], endpoints: Mapping[str, Endpoint], offered: frozenset[str]
 ) -> Iterable[Collection]:
+    # The pattern of the items, by that of their list: {"roles": "roles/{name}"}.
     items = item_patterns(engine)
     for endpoint in endpoints.values():
         listing = _listing_call(endpoint)
@@ -303,6 +309,8 @@ def _creator(path: str, item: Endpoint | None, endpoints: Mapping[str, Endpoint]
     """Return the write that adds an item: the item's own, or else one with the same fields at the list or its parent."""
     if item is None or not item.fields or item.update is None:
         return None
+    # The hint `creates` is False if the item's write only changes existing items, as at `entity/id/{entity_id}`. The
+    # creator is then sought at `entity/id`, and at `entity`.
     if item.update.hints.creates:
         return item
     above = (endpoints.get(each) for each in (path, path.rpartition("/")[0]))
@@ -326,6 +334,7 @@ def _owner(endpoint: Endpoint, collections: Iterable[Collection]) -> tuple[Colle
     """
     if not endpoint.placeholders:
         return None
+    # With a hint, only the collection at that path is a candidate. Engines use the hint "" to name no collection.
     hinted_path = _hinted_owner(endpoint)
     by_path = []
     by_placeholder = []

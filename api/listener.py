@@ -109,6 +109,7 @@ class Listeners:
         health: Health | None = None,
     ) -> None:
         self.metrics = metrics or Metrics()
+        # All listeners share the memory for incomplete requests, the limit of connections, and the handling of overload.
         unfinished = Unfinished()
         self.capacity = Capacity(len(settings), health)
         waiting_reads = () if rules is None else rules.waiting_reads
@@ -225,6 +226,8 @@ class Listeners:
         metrics_page: MetricsPage,
     ) -> None:
         """Start to accept connections from the `sockets` of the main process."""
+        # Connections call `update_rules` before a TLS handshake and before a request. The worker then adopts the main
+        # process's newest configuration, which includes the certificates.
         for number, each in sockets:
             each.setblocking(False)
             each.set_inheritable(False)

@@ -24,8 +24,9 @@ WATCH_GAP_SECONDS_MAX: Final = 5.0
 """If a leader did not check its members for longer than this (it was suspended, say), it starts to measure silence again."""
 RUNNING_CONTACT_SECONDS_MAX: Final = 1.0
 """A member that is silent for longer may have been stopped, to return with an older program."""
+# Only a leader applies the limit above, and it also hears the responses to its heartbeats. Followers need a longer limit,
+# because they hear from each other only once a second.
 ANNOUNCED_SECONDS_MAX: Final = 3.0
-"""Followers hear from each other only once a second."""
 _NO_LEADER: Final = 0
 """A Raft id that no member has."""
 _NOTHING_ANNOUNCED: Final = Announce(
@@ -72,9 +73,11 @@ class _Known:
         self.address = ""  # the last reported address: its own report, or else that of another member
         self.has_told_address = False
         self.heard_at: float | None = None
-        self.held_index = 0  # committed and durable, according to its own report
-        self.is_older_copy = False
-        self.lag = 0  # fixed when an announcement arrives, so that the announcement's age does not count as lag
+        self.held_index = 0  # the highest applied index that it has announced, and so committed and durable
+        self.is_older_copy = False  # it has restarted with a log that ends before `held_index`
+        # How many entries its applied index is behind the highest `held_index` of any member. This is computed when an
+        # announcement arrives, so that the announcement's age does not count as lag.
+        self.lag = 0
         self.match = 0
         self.is_healthy = False
         self.keeps_up = False
@@ -130,6 +133,8 @@ class Roster:
             return
         before = known.announce
         known.announce = announce
+        # A session is a random number that a node's process chooses once; 0 means unknown. `began_with_index` is the end of
+        # that process's log at that time.
         has_session = announce.session != 0
         is_new_process = before is not None and has_session and announce.session != before.session
         if is_new_process and announce.began_with_index < known.held_index:
@@ -211,6 +216,8 @@ class Roster:
         self._watched_at = now
 
     def _silent_seconds(self, known: _Known, now: float) -> float:
+        # Only silence that this node has watched as the leader counts. For a member that has never been heard from,
+        # `keeps_up_changed_at` is the time of its first `assess`.
         if self._watching_since is None:
             return 0.0
         silent_since = known.heard_at if known.heard_at is not None else known.keeps_up_changed_at
@@ -242,7 +249,7 @@ class Roster:
         )
 
     def successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
-        """Return the voters to which this leader may step down, best first. None is sealed, or has failed."""
+        """Return the voters to which this leader may step down, best first; no sealed or failed ones."""
         ranks = self._ranks(now, contact_seconds_max)
         successors = []
         for raft_id in self._in_order(ranks, matches):
@@ -311,6 +318,7 @@ class Roster:
 
     def cluster_version(self) -> int:
         """Return the recorded version. No member can lower it."""
+        # Unlike `record.version`, this is at least `PROTOCOL_MIN`.
         return self.record.cluster_version
 
     def is_outdated(self, raft_id: int) -> bool:

@@ -1,7 +1,7 @@
 """Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage.
 
 An external store has its own class (`external_storage.py`). Every other storage runs Raft, on disk or in memory. If it
-`takes_joins`, other nodes can join it. Otherwise, the node is always the only member.
+`takes_joins` and `has_peers`, other nodes can join it. Otherwise, the node is alone.
 
 A damaged state is *marked*: a file beside it has the description of the damage. A server starts with a marked state, so that
 it can be repaired. `open_storage`, which commands use, rejects it.
@@ -117,8 +117,10 @@ class _Raft(NodeStorage):
         try:
             return _open_for_server(directory, log_store)
         except Corrupt as error:
+            # `Corrupt` includes intact data in a format that this program cannot read. `is_corruption` excludes that case.
             if not (is_corruption(error) and self._config.storage.takes_joins and _is_member(log_store)):
                 raise
+            # The mark comes before the file is moved, so that a crash cannot leave an empty state without a mark.
             mark_damage(directory, str(error))
         keep_damaged_file(directory)
         return LmdbState(directory)
@@ -184,6 +186,7 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
 
     if marked := marked_damage(state.directory):
         machine.note_corruption(Corrupt(marked))
+        # `machine` keeps its first finding. If it had one already, that counts as marked, and the file stays as it is.
         marked = machine.finding
 
     def update_marker() -> None:
@@ -194,7 +197,7 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
         if not marked:
             metrics.state_repairs.add()
         try:
-            mark_damage(state.directory, marked)
+            mark_damage(state.directory, marked)  # An empty finding removes the marker.
         except OSError as error:
             log.warning("cannot record whether the state is corrupt", extra={"reason": str(error)})
 
@@ -302,6 +305,7 @@ def _node_id(config: ServerConfig, log_store: LogStore) -> str:
 
 
 def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFactory:
+    # Here only storage "raft" has peers. "inmem" sets `takes_joins`, too, but has no cluster port, and so stays alone.
     if config.storage.has_peers:
         return tls_transport_factory(where.cluster_listen)
     return lambda _: IsolatedTransport()

@@ -74,6 +74,8 @@ class KvV1(SecretStore):
         ctx.emit("kv-v1/write", name)
         return Response()
 
+    # Both flags are for caches. A proxy may keep the response until one of these events. The server may repeat the response
+    # to a read without a query, so that response must not depend on the client.
     @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"), is_repeatable=True)
     def read(self, ctx: Context, path: str) -> Response:
         """Read a secret. `?revision=true` adds `conclave_revision`, for DELETE."""
@@ -92,6 +94,7 @@ class KvV1(SecretStore):
         """Create or replace a secret; the body is its value, a JSON object of at most 1 MiB."""
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
+        # With `?revision=`, the write fails if the secret exists with another revision.
         if ctx.request.query:
             revisions.check(revisions.expected_by(ctx), partial(ctx.storage.revision, f"data/{path}"))
         ctx.storage.put(f"data/{path}", stored_object(ctx.request.body))

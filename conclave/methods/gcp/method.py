@@ -70,11 +70,14 @@ class Gcp(GoogleMount, RoleMethod):
     """Login of service accounts and instances of Google Cloud."""
 
     type = "gcp"
+    # A role can be recovered from a snapshot. A deleted one gets its `role_id` back, which can name the alias of its logins.
     recoverable = (Recoverable("role/{name}", role_id=RoleId(role_path, Role)),)
     importer = "conclave.methods.gcp.importing:GcpImporter"
+    # Reports call `_risks_of_role` for each role, to list those with unsafe settings.
     reviewed = (Reviewed(roles_in("role/", is_lower_case=True), _risks_of_role),)
     role_type = Role
     role_fields = staticmethod(roles.described)
+    # The web interface does not offer `roles`, which is only a second path for the list of roles.
     unlisted = ("roles",)
 
     # -- configuration and roles --
@@ -148,13 +151,14 @@ class Gcp(GoogleMount, RoleMethod):
         google = google_of(ctx)
         if not (text := clean_value(body.jwt)):
             raise InvalidRequest("jwt argument is required")
+        # This rejects a client outside the role's `token_bound_cidrs`, before any call to Google.
         check_origin(ctx, role.parameters)
         with _asking_google(ctx):
             proof = await proven(ctx, google, text, body.role, role)
             account = await admitted_account(google, role, proof)
             instance = proof.instance if role.type == GCE else None
             project = instance.project_id if instance else account.project_id
-            # The groups are the project, and the folders and the organization above it.
+            # The groups are the project, and the folders and the organization above it. None means the same as [].
             groups = await ancestors(google, project) if role.add_group_aliases else None
 
         def confirm(storage: Storage) -> None:

@@ -94,12 +94,15 @@ class GitHub(MapOperations):
     """Login with a personal access token of GitHub."""
 
     type = "github"
+    # The maps can be read in a loaded snapshot, and copied from there to the live state.
     recoverable = (Recoverable("map/teams/{key}"), Recoverable("map/users/{key}"))
+    # Policies see a map's key in lower case. The handler gets the key as it was typed, because a read shows that form.
     spellings = tuple(Spelling(f"map/{kind}/{{key}}", str.lower, keeps_typed=True) for kind in ("teams", "users"))
     names_ignore_case = True
     importer = "conclave.methods.github.importing:GitHubImporter"
     calls_outside = True
 
+    # `storage_bound` documents what this route stores although anybody can call it; see `_pin_organization`.
     @operation("login", update=Credentials, authenticated=False, storage_bound="the organization's id, once")
     async def login(self, ctx: MountContext, body: Credentials) -> Response:
         """Log in with a personal access token."""
@@ -121,7 +124,7 @@ class GitHub(MapOperations):
             display_name=member.name,
             parameters=with_policies(config.parameters, policies),
             metadata={"org": member.organization.login, "username": member.name},
-            alias_metadata={},
+            alias_metadata={},  # Without this, the alias would get a copy of `metadata`.
             confirm=confirm,
             groups=member.teams,
             evidence=token,
@@ -178,10 +181,10 @@ def changed(before: Config, sent: WriteConfig) -> Config:
         raise InvalidRequest("organization_id must be a positive number of at most 63 bits")
     if re.search("[@?#]", address):
         raise InvalidRequest("base_url cannot have a login, a query or a fragment")
-    is_other = sent.organization_id is None and organization.lower() != before.organization.lower()
+    needs_new_id = sent.organization_id is None and organization.lower() != before.organization.lower()
     return Config(
         organization=organization,
-        organization_id=0 if is_other else config.organization_id,
+        organization_id=0 if needs_new_id else config.organization_id,
         base_url=check_address(address, "base_url") + "/" if address else "",
         parameters=token_fields.merged(before.parameters, sent),
     )

@@ -97,6 +97,7 @@ _ACCOUNTED_FOR: Final = {"identity": ("mfa/method",), "token": ("accessors",)}
 """Other steps copy or report the objects in these listings."""
 _WITH_LEFTOVERS: Final = {"pki": ("certs", "keys"), "ssh": ("issuers",)}
 """Listings that need no entry of their own if the report says that the mount's CA stays behind."""
+# Omitting a field of these is safe, because leaving out the whole object would be no more restrictive.
 _DIVISIBLE: Final = frozenset(
     {
         *((engine, "config") for engine in ("cert", "kv")),
@@ -259,7 +260,13 @@ _JWT: Final[dict[str, dict[str, Any]]] = {
     "config": {"described": frozenset({"status"})},
     "role": {"prepare": _prepare_jwt_role},
 }
-# By the type of the engine or method, and the path of the kind: the attributes of `Kind` that are replaced.
+# By the type of the engine or method, and the path of the kind: the attributes of `Kind` that are replaced. Besides `read`
+# and `prepare`, these are:
+#
+#   described      names in a read that only describe the object; they are neither written nor compared
+#   derived        names in a read that the server computes during a write; the target must arrive at the source's values
+#   options        returns further fields for the write; it gets the target's object, or None
+#   consequence    what the report says if the object is left out
 _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("approle", "role"): {"read": _read_approle, "prepare": _prepare_approle},
     ("aws", "config/client"): {"prepare": _prepare_aws_client},

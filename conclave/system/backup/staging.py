@@ -72,7 +72,8 @@ def replacing_state(
         NotLeader: this node does not lead.
         Unavailable: another restore or import is in progress, leadership was lost, or the cluster was demoted.
     """
-    with contextlib.suppress(Corrupt):  # A restore is the way out of a damaged state.
+    # A role that cannot be read does not stop the restore, because a restore is the way out of a damaged state.
+    with contextlib.suppress(Corrupt):
         if not is_reload and read_role(vault.reading(vault.store.writing())).is_secondary:
             raise Unavailable(DEMOTED)
     freeze = vault.store.freeze(changes_keys=changes_keys, reason=reason)
@@ -82,7 +83,7 @@ def replacing_state(
         raise Unavailable(broken_off) from error
     finally:
         vault.store.thaw(freeze)
-        vault.staged_records.wake()
+        vault.staged_records.wake()  # This task drops the staged records if there was no swap.
         vault.background.wake()  # It has paused during the freeze.
 
 
@@ -178,8 +179,7 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
 
     Some records belong to the cluster, and not to its data, such as its seal and the key of its certificate authority.
     `core/state/local_records.py` lists these *local* records. With replication, all of them are taken from this state,
-    because another cluster may have written the new one. Without replication, the new state keeps its own cluster info and
-    autopilot rules, and its own copy of each of the `OWN_RECORDS` that this state lacks.
+    because another cluster may have written the new one.
 
     Args:
         keyring: of the new state. The records are encrypted again with it, because its key terms can differ. At a
@@ -188,6 +188,8 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
     keys = vault.serving_keys()
     old = keys.barrier
     new = Barrier(keyring)
+    # The records that no keyring encrypts, such as the seal's configuration, are copied as they are. Only the keyring's own
+    # record is replaced: the new keyring is wrapped with this cluster's root key.
     own = {key: state.get(key) for key in CLEAR_KEYS} | {KEYRING_KEY: wrap_keyring(keys.root_key, keyring)}
 
     def keep(key: bytes, new_key: bytes) -> None:
@@ -196,6 +198,14 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
             stored = new.encrypt_record(new_key, old.decrypt_record(key, stored))
         own[new_key] = stored
 
+    # Where the new state gets each named record from:
+    #
+    #   record                            with replication    without replication
+    #   `OWN_RECORDS`                     this state          this state if it has the record; otherwise the snapshot
+    #   `SHARE_BACKUPS`                   this state          this state
+    #   cluster info, autopilot rules     this state          the snapshot
+    #
+    # If a record comes from this state, and this state lacks it, `keep` stores None, which drops the snapshot's copy.
     is_replicated = state.get(ROLE_KEY) is not None
     for name in LOCAL_NAMES if is_replicated else (*OWN_RECORDS, *SHARE_BACKUPS):
         key, new_key = cluster_key(old, name), cluster_key(new, name)
@@ -257,6 +267,7 @@ def without_events(pairs: Pairs) -> Pairs:
 
 
 def _check(result: ProposalResult) -> None:
+    # This runs only before the swap is proposed. So even after an unknown outcome, the state has not been replaced.
     if result is ProposalResult.UNKNOWN:
         raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
     if result is ProposalResult.LOST:

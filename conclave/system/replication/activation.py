@@ -3,15 +3,11 @@
     open the token ▸ find the archive's end and its keyring ▸ save diverged writes (`failback.py`) ▸ reload
 
 A secondary follows its primary through the primary's *archive*, a bucket with snapshots and numbered *segments* of log
-entries. The last segment is the *head*. The secondary first generates a key pair (`generate_key`). The primary then makes a
-*token* for that public key, with the archive's settings and the keyring (`pairing.py`). The secondary's stored record of that
-token is the *pairing*.
+entries. The secondary first generates a key pair (`generate_key`). The primary then makes a *token* for that public key, with
+the archive's settings and the keyring (`pairing.py`). The secondary's stored record of that token is the *pairing*.
 
-*Diverged writes* are those that this cluster has, and its new primary lacks. The *reload* discards them: it builds a new
-state from the archive, and *swaps* it for the old one in a single step (`loading.py`).
-
-The role, the pairing and the position in the archive change only with that swap. So a failed attempt can be repeated with
-the same token.
+The *reload* builds a new state from the archive, and swaps it for the old one in a single step (`loading.py`). The role, the
+pairing and the position in the archive change only with that swap. So a failed attempt can be repeated with the same token.
 """
 
 import contextlib
@@ -99,20 +95,25 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
     token, private_key = _accept(vault, text, mode)
     archive = await open_archive(token.settings, replication.archives.allowed_paths)
 
+    # This stops following the present primary, if there is one, and waits for any other change of the role.
     async with replication.paused():
+        # The *head* is the archive's last segment.
         head, keyring = await _find_end(archive, token, private_key)
         # The head's MAC must come from keys at least as new as the token's. Otherwise the holder of replaced keys, such as a
         # revoked secondary, could have forged it (`storage/archive/epochs.py`).
         if not is_authentic_since(head, keyring, epoch_of(token.keyring)):
             raise Corrupt(f"segment {head.header.number} has a wrong tag: it was changed, or written with other keys")
         view = vault.reading()
-        _require_mode(view, mode)
+        _require_mode(view, mode)  # The role may have changed since `_accept`.
+        # These are the settings of the archive that this cluster has used so far. If it has none, the token's stand in, so
+        # that no difference is reported at the end.
         local_settings = read_archives(view).get(vault.role.archive, token.settings)
         discarded = Discarded()
         if mode is Mode.SECONDARY:
             followed_owner = local_settings.owner  # the id of the cluster whose writes this one has followed so far
             progress = read_progress(view)
-            # Writes may have diverged, unless the archive proves that the new primary has had this cluster's state.
+            # *Diverged writes* are those that this cluster has, and its new primary lacks. The reload discards them. There
+            # may be some, unless the archive proves that the new primary has had this cluster's state.
             if not await has_replayed(archive, head, progress, followed_owner):
                 # An archive's generation rises each time that a cluster takes it over.
                 is_same = (head.header.owner, head.header.generation) == (followed_owner, progress.generation)
@@ -123,12 +124,14 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
             _require_mode(view, mode)
             _store_pairing(view, token, wrap_private_key(vault.serving_keys().root_key, private_key))
             store_fixed(view, PROGRESS_KEY, Progress.after(head))
-            # `ENDED_KEY` lists revoked keys of batch tokens. A new secondary gets the primary's keys, so its own list is
-            # void. But discarded writes may include such a revocation, which must outlast them.
+            # The local record `ENDED_KEY` lists revoked keys of batch tokens. A new secondary gets the primary's keys, so
+            # its own list is void, and is deleted.
             if mode is Mode.DISABLED:
                 store_fixed(view, ENDED_KEY, None)
             if discarded.count:
                 store_fixed(view, DISCARDED_KEY, discarded)
+                # The discarded writes may include a revocation, which must outlast them. So all keys that the old state has
+                # revoked are added to the list.
                 store_fixed(view, ENDED_KEY, ended_so_far(view))
 
         await reload(vault, snapshots.spool_directory, archive, head, keyring, finish)

@@ -45,6 +45,7 @@ class SpecFields(Struct):
 class SpecOperations:
     """The describing part of `sys/`."""
 
+    # The web interface does not offer the paths that start like this.
     unlisted = ("internal/",)
 
     @operation("internal/specs/openapi", read=SpecFields, authenticated=False, works=Works.IN_NAMESPACES)
@@ -54,6 +55,7 @@ class SpecOperations:
     def describe_api(self, ctx: RequestContext, body: SpecFields) -> Response | Later:
         """Describe all paths that are visible to the client, as OpenAPI."""
         acl = acl_of_caller(ctx)  # None without a usable token
+        # `public` has only the mounts that are listed without a token.
         router = ctx.view.router.public if acl is None else ctx.view.router
         engines = router.one_of_each_engine()
         # This generator is lazy, so no mount is described before `later` has loaded the engines. A hidden mount gives b""
@@ -62,6 +64,7 @@ class SpecOperations:
             _described(ctx, mount, is_generic=body.generic_mount_paths) if _is_shown(acl, mount) else b""
             for mount in router.mounts
         )
+        # `redacted` names the fields that the request's listener hides from clients without a token.
         hides_version = acl is None and "version" in ctx.request.redacted
         version = "" if hides_version else conclave.SERVED_VERSION
 
@@ -70,6 +73,7 @@ class SpecOperations:
             pieces = [paths async for paths in cooperatively(described, PIECE)]
             return await ctx.in_thread(partial(_document, pieces, version))  # It may have many megabytes.
 
+        # `is_loading` starts the import of an engine that needs one, and tells whether `load_engines` would wait for it.
         is_quick = len(router.mounts) <= PIECE and not any(map(ctx.view.is_loading, engines))
         return _document(described, version) if is_quick else later()
 
@@ -98,6 +102,7 @@ def _help(view: StateView, mount: Mount, relative_path: str) -> Response:
     if help_text is None:
         raise unsupported_path()
     document = msgspec.json.decode(openapi.openapi([openapi.mount_paths(mount.path, engine)], conclave.SERVED_VERSION))
+    # `is_bare`: these fields are the whole body, without the usual envelope.
     return Response({"help": help_text, "see_also": None, "openapi": document}, is_bare=True)
 
 

@@ -44,6 +44,13 @@ def content_of(ctx: Context, engine: Engine, route: Match) -> dict[str, Any]:
     place = (engine.type, declared.pattern)
     used_body: dict[str, Any] = {}
     used_query: dict[str, Any] = {}
+    # The handler uses:
+    #
+    #   route                               of the body                         of the query
+    #   with fields, update or patch        the fields, unless overridden       nothing
+    #   with fields, another operation      nothing                             the fields
+    #   without fields, of a plugin         perhaps everything                  perhaps everything
+    #   without fields, built in            everything if in `_WHOLE_BODY`      `revision` if in `_WITH_REVISION`
     if declared.fields is not None and has_body:
         # Overridden fields are declared, but have no effect. They are set aside, so that `_take` does not count them as used.
         overridden = {name: body.pop(name) for name in set(_overridden(ctx, engine, route)) if name in body}
@@ -91,21 +98,24 @@ def _take(given: dict[str, Any], fields: type[Struct]) -> dict[str, Any]:
 
 def _overridden(ctx: Context, engine: Engine, route: Match) -> Iterator[str]:
     """Yield the names of the declared fields that have no effect in this write."""
-    # There are three cases: the path has the same value as a placeholder, which takes precedence; the field is the older
-    # name of another field that the request also sets; or the engine says that it does not use the field.
     fields = route.declaration.fields
     arguments = route.arguments
     assert fields is not None, "the caller has checked that"
+    # 1. A placeholder in the path gives the field's value, and takes precedence over the body.
     yield from (field.encode_name for field, name in marked_fields(fields, IN_PATH) if arguments.get(name))
     with suppress(RequestError):  # The handler rejects it, too.
         decoded = decoded_fields(ctx.request, route.declaration, arguments)
+        # 2. The field is an older name, and the request also sets the current field, `name`. The current field takes
+        # precedence if its value is not empty, or if its name has a prefix of `_SET_IF_EMPTY`.
         for field, name in marked_fields(fields, OLDER_NAME_OF):
             current = decoded.get(name)
             if current is None or current.sent is None:
                 continue
+            # `decode` returns a list even for a single value, and None for an invalid one.
             values = current.decode(current.sent) or ()
             cleaned = (clean_value(each) if isinstance(each, str) else each for each in values)
             if name.startswith(_SET_IF_EMPTY) or any(cleaned):
                 yield field.encode_name
+        # 3. The engine says that it does not use the field.
         body, _unknown_names = decode_fields(fields, ctx.request)
         yield from engine.unused_fields(ctx, route, body)

@@ -42,6 +42,9 @@ from conclave.system.access.exposure.entered import entered, role_of_id, user_of
 from conclave.system.access.people import command_in
 from conclave.system.access.reader import PIECE, Reader
 
+# A `Row` can stand for a *group* of requests: reads of one path, or writes to it. `time_ns` is then the time of the last
+# request, and `first_ns` that of the first one. For a single request, `first_ns` is 0.
+
 NOT_CHECKED: Final = "not checked"
 _GONE: Final = "it is moved or deleted; replace it where it is used"
 _NOT_COMPARED: Final = "the values that they saw cannot be compared; replace what is secret, also where it is used"
@@ -172,6 +175,8 @@ def without_mount(row: Row) -> Left | None:
     # The row does not say where the mount's path ended, so the path within the mount may start after any slash.
     paths = [row.path[slash.end() :] for slash in re.finditer("/", row.path)]
     engine = row.mount_type
+    # The type "kv" does not tell the engine's version. So the pattern of kv-v2 is applied to both, and only to `paths[0]`,
+    # which is the path within the mount if the mount's path has one segment.
     is_without_values = bool(paths) and _WITHOUT_VALUES.match(paths[0]) is not None
     is_secret = engine in ("kv", "generic") and not is_without_values
     if not is_secret and not _may_be_credential(row, paths):
@@ -189,8 +194,9 @@ def _may_be_credential(row: Row, paths: list[str]) -> bool:
             return True
         if entered(engine, row, path) or role_of_id(engine, row, path):
             return True
-    folder = _STATIC[engine].credentials if engine in _STATIC else "role-id"
-    return folder in row.path.split("/") or row.created in ("secret-id", "certificate")
+    # A segment of the path may show a static role's password. For any other engine, it may show an AppRole's role id.
+    segment = _STATIC[engine].credentials if engine in _STATIC else "role-id"
+    return segment in row.path.split("/") or row.created in ("secret-id", "certificate")
 
 
 class _Verdict(NamedTuple):
@@ -201,14 +207,14 @@ class _Verdict(NamedTuple):
 
 
 class _Collected(Struct):
-    """The rows of one mount that are checked in groups."""
+    """The rows of one mount that are checked together."""
 
     secrets: dict[str, list[Row]] = {}  # by name
     secret_ids: dict[str, dict[str, Row]] = {}  # by role and handle
     certificates: dict[str, Row] = {}  # by handle
 
     def take(self, engine: str, row: Row, path: str) -> bool:
-        """Add a row to its group, and tell whether it has one. `path` is within the mount."""
+        """Keep a row if it fits here, and tell whether it does. `path` is within the mount."""
         if row.created == "secret-id":
             self.secret_ids.setdefault(path.rpartition("/")[0], {})[row.handle] = row
         elif row.created == "certificate" and engine == "pki":
@@ -268,6 +274,7 @@ class Exposure:
             role = await self._ask(f"{_STATIC[engine].role}/{name}")
             if role is None:
                 return self._unchecked_credential(row, "the role is deleted; change the account's password")
+            # A role that could not be read is `{}`, and so counts as not rotated.
             if not _is_after(role.get("last_vault_rotation"), row.time_ns):
                 rotation = f"{self._mount.path}rotate-role/{name}"
                 return self._left("secret", row, "the password of a static role", "write", "-f", rotation)
@@ -338,6 +345,7 @@ class Exposure:
         # Yield the credentials that they know because this request has set them, such as another user's password.
         engine = self._mount.engine_key
         for advice in entered(engine, row, path):
+            # A password in userpass does not count if it is that of their own login, or if its user is deleted.
             if user := user_of(engine, path):
                 is_own = (self._mount.accessor, user) in self._own_logins
                 if is_own or await self._ask(f"users/{user}") is None:
@@ -454,6 +462,7 @@ def _seen(row: Row, created: str, versions: dict[int, dict[str, Any]]) -> set[in
         seen.update(each for each in versions if row.versions[-1] < each < row.version)
     # Unless the row is a read that names its version, only the time tells what they saw: each version that was the newest
     # at some time between the group's first and last request.
+    # `first` and `last` are `_GONE_VERSION` if no version from that time is left.
     if not (row.version and row.operation == "read"):
         first = max(_versions_until(versions, row.first_ns or row.time_ns), default=_GONE_VERSION)
         last = max(_versions_until(versions, row.time_ns), default=_GONE_VERSION)

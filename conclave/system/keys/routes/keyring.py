@@ -53,7 +53,7 @@ class KeyringOperations:
 
     node: CoreNode
 
-    # This changes nothing. `writes` only makes it run on the leader.
+    # This changes nothing. `writes` only makes it run on the leader, which keeps the count of encryptions.
     @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
     async def key_status(self, ctx: RequestContext) -> Response:

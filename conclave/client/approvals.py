@@ -83,7 +83,7 @@ def released(
     may_have_run = False  # whether an unwrap has met an outage
     outage = ""  # the last error of the present outage; only its first error is shown as a warning
     while time.monotonic() < deadline and (is_conclave or not may_have_run):
-        is_approved = False
+        is_approved = False  # True once the lookup has succeeded, so that an error is known to come from the unwrap
         try:
             with_token.replaced(wrap_ttl="").write("sys/wrapping/lookup", body)
             is_approved = True
@@ -102,10 +102,11 @@ def released(
                 outage = ""
             elif is_approved or "wrapping token is not valid" not in error.cause:
                 raise
-            # The lookup says "not valid". From Conclave, that means the request is gone; from OpenBao, it may be pending.
+            # Only a lookup that says "not valid" gets here. From Conclave, that means the request is gone. From OpenBao, it
+            # may be pending. So with a server that is not known to be Conclave, the polling continues until the deadline.
             elif is_conclave:
                 break
-            elif seconds_max == math.inf:  # Otherwise, a mistyped token would wait for ever.
+            elif seconds_max == math.inf:  # Without a deadline, a mistyped token would wait for ever.
                 raise
         attempts += 1
         time.sleep(backoff_seconds(attempts, longest_seconds=POLL_SECONDS_MAX))

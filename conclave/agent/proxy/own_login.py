@@ -57,14 +57,21 @@ class _Guarded(Upstream):
 
     @override
     def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
+        # Where a request goes; the first row that fits applies:
+        #
+        #     an API request that cannot be a certificate login           `certified`
+        #     an API request that the server places in a secrets engine   `certified`
+        #     a login at auto-auth's own mount                            rejected
+        #     any other possible login, a page, or a path with `..`       `anonymous`
+        #
         # `target` is the path as it was sent. `path` is the normal form of the namespace and the target together: the
         # namespace "team" and "/v1/auth/Cert//login" give "/team/auth/cert/login/".
         target = request.target.partition("?")[0]
         path = _normal(f"{request.headers.get('x-vault-namespace', '')}/{target.removeprefix('/v1/')}")
         is_api = target.startswith("/v1/") and "/../" not in path  # Redirects and proxies resolve `..`.
         looks_like_login = "/login/" in path.partition("/auth/")[2] and request.method not in ("GET", "LIST")
-        # A login with a certificate ends in `login`. So a path is harmless if it has no escapes or unusual characters, and
-        # its last segment does not start with `login`. An example is auth/userpass/login/alice.
+        # A login with a certificate ends in `login`, so auth/userpass/login/alice is harmless. The pattern accepts a path
+        # without escapes or unusual characters, whose last segment does not start with `login`.
         has_harmless_end = re.fullmatch(r"(?ai)[\w/@.-]*/(?!login)\w[\w@.-]*", target)
         is_own_login = path.endswith(self._own_login)
         may_be_certificate_login = is_own_login or (looks_like_login and not has_harmless_end)

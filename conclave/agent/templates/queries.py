@@ -104,6 +104,8 @@ class Fetcher:
         if lease and lease.is_renewable:
             return Result(response, lease.due_at, lease)
         is_static = mount.is_kv and query.kind != "write"
+        # The result cannot be renewed, so it is fetched again: usually after the share `lease_renewal_threshold` of its
+        # lifetime. For a static secret, that lifetime is at most `static_seconds`.
         seconds = current_seconds(
             response, now, self._settings.static_seconds, self._settings.lease_renewal_threshold, is_static=is_static
         )
@@ -116,6 +118,7 @@ class Fetcher:
             return None
         data, starts_at = found
         lifetime_seconds = data["expiration"] - starts_at
+        # `varied` shifts the threshold at random, so that agents do not all fetch at once.
         due_at = starts_at + lifetime_seconds * varied(self._settings.lease_renewal_threshold)
         if query.needs_key and "private_key" not in data:
             return None
@@ -128,8 +131,11 @@ class Fetcher:
             target = f"sys/internal/ui/mounts/{path}"
             response = self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds)
         except CommandError as error:
-            # An outage raises, but a lasting rejection does not. An error from a proxy can be either: the proxy may always
-            # block this path. It counts as an outage if a look-up has worked before.
+            # An outage raises. A lasting failure gives an unknown mount, because the secret itself may still be readable.
+            #
+            #     `is_final`: the server has rejected the look-up, as with 403   lasting
+            #     `is_unrouted`: a proxy has responded with a 3xx or 4xx         lasting, unless a look-up has worked before
+            #     any other error                                                an outage
             is_hidden = is_unrouted(error) and not self._has_seen_mounts
             if not (is_final(error) or is_hidden):
                 raise

@@ -85,7 +85,8 @@ class Groups:
         self._storage = storage
         self._random = random
         self._now_ns = now_ns
-        self._left_bytes = REWRITTEN_BYTES_MAX  # that `_replace_in_record` may still write
+        # The bytes that `_replace_in_record` may still write. All its calls on this object share them.
+        self._left_bytes = REWRITTEN_BYTES_MAX
         self.index = MemberIndex(storage)
 
     # -- lookups --
@@ -120,6 +121,12 @@ class Groups:
             yield group.member_entity_ids
             yield from self.index.members(group.id)
 
+    # Where an external group's entities are depends on the state of the namespace's index. `member/` always has them all.
+    #
+    #     the index       the group's record     `group_member/`, in the index
+    #     is not begun    up to a thousand       none
+    #     `is_begun`      outdated, so ignored   those that have joined since, or that `index_step` has copied
+    #     `is_complete`   outdated, so ignored   all
     def needs_search(self, group: GroupHead) -> bool:
         """Whether a group may have entities that neither its record nor the index has.
 
@@ -129,6 +136,7 @@ class Groups:
 
     def lists_all(self, group: GroupHead) -> bool:
         """Whether a group's record lists all its entities, and no change in several steps is in progress."""
+        # `change_of` is set while a request replaces the members in several steps, because they are too many for one.
         return not (self.needs_search(group) or self.index.has_any(group.id) or self.index.change_of(group.id))
 
     def _has_only_index(self, group: GroupHead) -> bool:
@@ -259,6 +267,7 @@ class Groups:
 
         Release 0.1.1 had no index, so the members of its external groups are copied from `member/`, one entity at a time.
         """
+        # With its slash, "group/" exists if the namespace has any group.
         if self.index.is_complete or not self._storage.exists("group/"):
             return False
         while limit > 0 and not self.index.is_complete:
@@ -283,12 +292,14 @@ class Groups:
 
     def _replace_entity_in(self, group_id: str, former_id: str, successor_id: str) -> None:
         """Replace an entity in one group, or remove it if `successor_id` is empty."""
+        # A successor that is already a member is not added again, so the replacement becomes a removal.
         if successor_id and self._is_member(group_id, successor_id):
             successor_id = ""
         head = self.head(group_id)
         was_in_index = self.index.remove(group_id, former_id)  # This deletes its record in `member/` in any case.
-        if head is None:
+        if head is None:  # The group is deleted, so only the membership had to go.
             return
+        # The successor goes where the former member was: into the index here, or into the group's record below.
         if was_in_index or self._has_only_index(head):
             if successor_id:
                 self.index.add(group_id, successor_id)

@@ -14,9 +14,6 @@ that record exists.
 * If no node has the key any more, the namespace is sealed.
 
 Between members, keys are encrypted by the barrier as well as by TLS, so a sealed member learns nothing.
-
-A namespace's value in memory is its keys joined together, oldest first. A rotation appends a new key, and `keys_for` returns
-the start of the value that matches the record's hash. So a value that starts with another one includes it.
 """
 
 import asyncio
@@ -66,7 +63,11 @@ class NamespaceKeys:
         self.progress: dict[str, Progress] = {}
         self._node = node
         self._on_adopted = on_adopted
-        self._held = node.pipeline.namespace_keys  # by namespace id; requests read this very dictionary
+        # By namespace id, its keys joined together, oldest first. A rotation appends a new key, so a value that starts with
+        # another one includes it. `keys_for` returns the start of a value that matches a record's hash; None if none does.
+        #
+        # Requests read this very dictionary. Workers get its changes with `Event.RULES_CHANGED`.
+        self._held = node.pipeline.namespace_keys
         # The namespace ids in `_held`, by the storage keys of their records. A change of the state names only a storage key.
         self._ids: dict[bytes, str] = {}
         self._unchecked: set[bytes] = set()  # the storage keys of records that may no longer match the held keys
@@ -159,15 +160,18 @@ class NamespaceKeys:
             ClusterError: this node is sealed, or not up to date.
         """
         encrypted = message.removeprefix(MESSAGE_PREFIX)
-        # Decryption fails if the message has a key term that this node has not applied yet. It is then repeated after the
-        # read barrier.
+        # A request is served at once. An offer waits for a read barrier, so that it is checked against the newest records.
+        #
+        # `_decrypted` raises `NotLeader` if the message has a key term that this node has not applied yet. Such a message is
+        # treated as an offer, and decrypted again after the barrier. If it is a request, it gets no keys, and is sent again.
         with contextlib.suppress(NotLeader):
             is_request = not self._decrypted(encrypted)
             if is_request:
                 return self._encrypted(self._held)
         self._keys()  # raises if this node is sealed
         await self._node.replica.read_barrier()
-        # The late offer of an earlier leader must not replace the key that this one has proposed.
+        # An offer replaces a key that is not in effect yet, except on the leader. There, the late offer of an earlier leader
+        # must not replace the key that this one has proposed.
         await self._adopt(self._decrypted(encrypted), may_replace=not self._node.leads)
         return self._encrypted({})
 
@@ -181,7 +185,8 @@ class NamespaceKeys:
             wanted_hash = records.get(namespace_id)  # None if the namespace is sealed
             if not keys_for(received, wanted_hash):
                 continue
-            # If the held keys match the record too, the two values differ only in keys that are not in effect yet.
+            # The received keys match the record. If the held keys do too, the two values differ only in keys that are not
+            # in effect yet, such as A+B and A+C while the record selects A. Only `may_replace` then takes the received ones.
             if may_replace or not keys_for(held, wanted_hash):
                 self._held[namespace_id] = received
                 storage_key = self._keys().barrier.child_key(records.directory.id, namespace_id.encode())

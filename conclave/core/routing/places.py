@@ -38,7 +38,7 @@ class Places:
     def of(self, path: str, operation: Operation) -> Works:
         """Return where a request works, by its path within its namespace."""
         if not path.startswith(SYSTEM_PATH):
-            return Works.IN_NAMESPACES
+            return Works.IN_NAMESPACES  # Only the routes of `sys/` declare places.
         path = path.removeprefix(SYSTEM_PATH)
         declared_path = path.rstrip("/") if operation.is_listing else path
         if (works := self._literal.get((declared_path, operation))) is not None:
@@ -59,8 +59,14 @@ class Places:
         return self._paths[works]
 
     def _without_route(self, path: str) -> Works:
-        # Descend through the folders of the path ("a/", "a/b/", …) as long as they have routes. `end` is 0 after the last
-        # slash. The whole path may also be a folder's name without its slash, which can add flags.
+        # For example:
+        #
+        #     unknown         `IN_ROOT`, which is no flag: the path is in no folder with routes
+        #     tools/unknown   the flags that all routes in "tools/" have
+        #     tools           of those flags, only the ones in `_WITHOUT_SLASH`
+        #
+        # The loop descends through the path's folders ("a/", "a/b/", …) while they have routes. `end` is 0 after the last
+        # slash. The last line adds the flags of the whole path, if that is a folder's name without its slash.
         nearest = Works.IN_ROOT
         end = 0
         while (end := path.find("/", end) + 1) and path[:end] in self._common:
@@ -81,10 +87,13 @@ def _common_by_folder(declarations: Iterable[Declaration]) -> dict[str, Works]:
     for declared in declarations:
         patterns.add(declared.pattern)
         folder = ""
+        # A route counts for each folder of its literal start, including the last segment. So "tools/hash" and
+        # "tools/hash/{urlalgorithm}" both count for "tools/" and "tools/hash/".
         literal_start = declared.pattern.partition("{")[0]
         for segment in literal_start.rstrip("/").split("/"):
             folder += f"{segment}/"
             common[folder] = common.get(folder, declared.works) & declared.works
+    # A name that is itself a route, such as "tools/hash", keeps all the flags. They apply to the operations that it lacks.
     by_name: dict[str, Works] = {}
     for folder, works in common.items():
         name = folder.rstrip("/")

@@ -106,7 +106,8 @@ class Change:
                 return _added(policy, resource, self._email, roles)
 
             reply = await repeated(lambda: self._attempt(resource, edit), may_succeed_later)
-            result(reply, dict, is_late=may_succeed_later(reply))  # This raises if the call has failed.
+            # This raises if the call has failed. `is_late` makes the error `Unavailable`, with the advice to try again.
+            result(reply, dict, is_late=may_succeed_later(reply))
 
         await _for_each(bindings, add)
 
@@ -141,6 +142,8 @@ class Change:
                     changed = _roles_of(before, self._email) ^ _roles_of(after, self._email)
                     self.sent[resource] = sent_earlier | changed
                     reply = await _write(self._google, resource, after)
+        # `reply` is that of the write, or of the read if nothing was written. A read that needs no edit confirms the roles
+        # of earlier attempts, too. After a server error, the write may have had its effect, so its roles stay in `sent`.
         if reply.is_success:
             self.confirmed[resource] = self.sent.get(resource, set())
         elif 400 <= reply.status < 500:  # Google has rejected the call, so this attempt has changed nothing.

@@ -114,20 +114,27 @@ class Cert(RevocationListOperations):
     """Login with TLS client certificates."""
 
     type = "cert"
-    # `sdk/engine/base.py` explains each of these declarations.
+    # `sdk/engine/base.py` explains each of these declarations. Roles are at `certs/` in the API, and at `cert/` in storage.
+    #
+    # A role can be read in a loaded snapshot, and copied from there to the live state.
     recoverable = (Recoverable("certs/{name}"),)
+    # A restore reports the roles whose former certificates it trusts again, and the revocations that it loses.
     compared = (
         Compared(Loss.OLD_LOGINS, "cert/", Role, lambda role: [role.certificate], lambda name, _: f"certs/{name}"),
         Compared(Loss.REVOKED_CERTIFICATES, "crls/", RevocationList, lambda crl: crl.serials.split()),
     )
+    # A CRL's name is turned to lower case before policies see the path. `ROLES` does the same for a role's name.
     spellings = (Spelling("crls/{name}", str.lower),)
+    # `sys/reports` includes the roles.
     reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
     importer = "conclave.methods.cert.importing:CertImporter"
+    # It calls external systems for revocations, but changes nothing there. So `pause_jobs` stops none of its requests.
     calls_outside = True
     libraries = ()  # The HTTP client is not imported in advance, because few mounts fetch revocations.
     only_reads_outside = True
-    reads_certificates = True
-    has_roles = True
+    reads_certificates = True  # Listeners then provide `Request.client_certificates`.
+    has_roles = True  # Quotas can name a role; see `login_role`.
+    # A worker or standby may run this handler, so it must have no effect outside its transaction.
     preparable = frozenset({"login"})
 
     @operation("login", update=CertificateLogin, authenticated=False)
@@ -172,6 +179,7 @@ class Cert(RevocationListOperations):
             raise InvalidRequest(f"invalid role cache size, must be >= -1 and <= {CACHE_MAX}")
         if body.ocsp_cache_size is not None:
             size = body.ocsp_cache_size
+            # A size of 0 is stored as the default size, with a flag that lets a read show the 0 again.
             config = structs.replace(config, ocsp_cache_size=size or OCSP_CACHE_DEFAULT, has_default_cache=not size)
         ctx.storage.put("config", config)
         return Response()

@@ -83,9 +83,12 @@ class Ldap(MappingOperations, RotationOperations):
     """Login with an account of an LDAP directory or of Active Directory."""
 
     type = "ldap"
+    # Groups and users can be read in a loaded snapshot, and copied from there to the live state.
     recoverable = (Recoverable("groups/{name...}"), Recoverable("users/{name...}"))
+    # Policies see a login's name in lower case and with single spaces, but `login` gets it as it was typed.
     spellings = (Spelling("login/{username...}", lambda name: " ".join(name.split()).lower(), keeps_typed=True),)
-    names_ignore_case = True
+    names_ignore_case = True  # "Ada" and "ada" are one alias.
+    # Reports list the unsafe settings of the configuration.
     reviewed = (Reviewed("config", _risks_of_config),)
     importer = "conclave.methods.ldap.importing:LdapImporter"
     calls_outside = True
@@ -111,6 +114,8 @@ class Ldap(MappingOperations, RotationOperations):
             check_current(config.without_passwords(), current.without_passwords())
             check_current((groups, policies), groups_and_policies(storage, config, name, account.groups, names))
 
+        # The groups and policies that `users/` has for any of the account's names. They grant nothing. The login is rejected
+        # if one of them has a restriction that the token would lack.
         possible_groups, possible_policies = await of_other_names(ctx.storage, config, [name, *names])
         # If the directory hides the user's entry, the alias is the typed name. With characters outside ASCII, that may be
         # another spelling of a name that already has an entity, whose restrictions must then apply, too.
@@ -124,6 +129,8 @@ class Ldap(MappingOperations, RotationOperations):
             confirm=confirm,
             groups=groups,
             evidence=body.password,  # `renewal` logs in with it again.
+            # The first of `account_names` that has an alias replaces `alias_name`. `possible_names` never give an entity.
+            # If the entity of a name in either list is disabled or needs a second factor, that applies to this login.
             account_names=list(dict.fromkeys([typed, *names])) if config.username_as_alias else (),
             possible_names=[folded(typed)] if may_be_respelled else (),
             possible_policies=possible_policies,

@@ -211,6 +211,16 @@ def _server(net: str, text: str) -> dict[str, Any]:
 def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bool]:
     """Return how to secure the connection (None: no TLS), and whether clear text is acceptable."""
     # TLS has two sources: `given` are the parameters in the address, and `details` the other fields of the connection.
+    # Below, "fields" tells whether `tls_ca`, `tls_certificate_key` or `tls_server_name` is set.
+    #
+    #     parameter `tls`       fields   TLS
+    #     missing               no       none; with `tls_skip_verify`, used if the server offers it
+    #     0 or false            no       none
+    #     missing, 0 or false   yes      mandatory
+    #     preferred             either   used if the server offers it
+    #     any other value       either   mandatory
+    #
+    # `allowFallbackToPlaintext` turns "mandatory" into "used if the server offers it".
     mode = given.get("tls", "").lower()
     authorities = certificates_of(details, "tls_ca")
     certificate = certificates_of(details, "tls_certificate_key")
@@ -221,6 +231,7 @@ def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bo
     is_optional = not is_requested and skips_verification and not mode
     if not (is_requested or is_optional):
         return None, True
+    # Whether the server's certificate is verified. The fields override the parameter.
     if skips_verification:
         checks = False
     elif authorities or server_name:

@@ -42,6 +42,7 @@ class OcspRequest(Struct):
 
 
 class OcspOperations(Engine):
+    # With `writes=False`, this POST is served like a read, by the node that receives it.
     @operation("ocsp", update=OcspRequest, writes=False, authenticated=False)
     def post_ocsp(self, ctx: MountContext, body: OcspRequest) -> Response | Later:
         """Respond to the OCSP request in the body."""
@@ -126,7 +127,8 @@ async def _respond_within_budget(ctx: MountContext, key: LinkedKey, draft: _Draf
                 signed = await _signed_by_holder(ctx, key, draft, has_nonce=False)
                 cache.put(answer, now, signed)
                 return _response(signed)
-    # The budget is used up, or the holder has not signed.
+    # The budget is used up, or the holder has not signed. A request calls the holder only once, even if that call was for
+    # its nonce. The last argument is the greatest age that is accepted: one second before the response expires.
     valid = cache.get(answer, now, answer.lifetime_seconds - 1)
     return _response(valid) if valid else _rejection(ocsp.OCSPResponseStatus.TRY_LATER, 200)
 

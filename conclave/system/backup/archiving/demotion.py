@@ -66,6 +66,16 @@ class Demoter:
             fault = await failure_of(self._step(), "cannot check whether this cluster is still the primary", fault)
             if fault:
                 gate.note_failed_read()
+            # After a start, an election or a stall, the role gate holds writes until `has_looked`, or until a timeout.
+            #
+            #     outcome of the step                   `has_looked`   pause
+            #     a claim is known                      not set here   short, to finish the demotion
+            #     the first attempt has failed          not set here   short
+            #     a later one has failed, in doubt      not set here   grows with the attempts
+            #     a later one has failed, no doubt      set            regular
+            #     success, and no claim                 set            regular
+            #
+            # The writer pauses with the reason `TAKEN_OVER` if it meets the claim itself.
             must_demote = self._has_found_claim or self.writer.status.pause == TAKEN_OVER
             has_first_attempt_failed = bool(fault) and attempt == 0
             if must_demote or has_first_attempt_failed:
@@ -85,6 +95,7 @@ class Demoter:
         return CHECK_SECONDS
 
     async def _step(self) -> None:
+        # In a planned demotion, the writer `is_final`: it stores the remaining entries, and then has a `final_segment`.
         if self.writer.is_final:
             await self.writer.flush()
         if final := self.writer.final_segment:
@@ -114,6 +125,11 @@ class Demoter:
             return True
         if _has_later_owner(settings, writer.status.highest):
             return True
+        # There is no claim. But two findings raise a doubt, which holds back calls to external systems:
+        #
+        # * `is_ahead`: this cluster has written the last segment, but its log lacks that segment's last entry.
+        # * `must_await_operator`: this primary is already in doubt, has secondaries, and the archive does not end with a
+        #   segment of its own. The archive may then have lost a claim, too.
         if settings.is_behind or (last is not None and writer.is_ahead(last)):
             gate.raise_doubt(State.DISPUTED)
         elif writer.must_await_operator(last):
@@ -132,6 +148,8 @@ class Demoter:
         # again at 1, and its old segments were then copied back. Finding it takes further reads.
         needs_newest = (status.pause or gate.doubt) and not status.settings.is_behind
         is_first_look = not self.has_looked.is_set()
+        # The writer's own head is a shortcut only while the writer runs, and after the first check. `note_response` tells
+        # the role gate that the bucket responds, so that the gate waits longer for this check.
         if needs_newest or last is None or status.pause or is_first_look:
             head = await archive.head(gate.note_response)
             if head is None:
@@ -162,6 +180,8 @@ class Demoter:
 
 def _has_later_owner(settings: ArchiveSettings, highest: Header | None) -> bool:
     """Tell whether another cluster has written the segment `Status.highest`, in a later generation than this one's."""
+    # `highest` is a segment of the highest generation that the last listing of the archive found. After a loss of objects,
+    # it need not be the last segment. A generation of 0 is unknown.
     if not highest or settings.generation <= 0:
         return False
     return highest.owner != settings.owner and highest.stored_generation > settings.generation

@@ -54,8 +54,13 @@ class LoadedSnapshotOperations:
     vault: Vault
     recovery: Recovery
     snapshots: Snapshots
-    unlisted = ("storage/raft/snapshot",)  # see `Engine.unlisted`
+    # The generated pages of the web interface do not offer the paths that start like this.
+    unlisted = ("storage/raft/snapshot",)
 
+    # With `is_local`, the core does not forward this request. `upload_to_leader` does: it runs `load` on the leader, and
+    # passes the upload on from any other node. `BY_REDIRECT` lets a node without a quorum redirect the client.
+    #
+    # `REJECTING_HEADER`, on all routes here, rejects a request whose header names a namespace.
     @operation(
         "storage/raft/snapshot-load",
         update=True,
@@ -69,6 +74,8 @@ class LoadedSnapshotOperations:
         loaded = self.recovery.loaded
 
         async def load(upload: AsyncIterator[bytes]) -> Response:
+            # `adding` reserves one of the few places for loaded snapshots, and frees it if the block raises. `start` then
+            # opens the file in the background.
             with loaded.adding() as snapshot:
                 file = await receive(vault, upload, self.snapshots.spool_directory)
                 snapshot.resources.callback(vault.store.in_thread_later, file.close)  # in case it is never opened

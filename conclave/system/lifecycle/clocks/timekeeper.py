@@ -1,18 +1,12 @@
 """Keeps a node's two times: the cluster's time, by which tokens expire, and the wall clock, which gives dates.
 
 `cluster/clocks.py` compares the members' wall clocks, and `core/state/clock.py` has the rules of the cluster's time. This
-module connects both to the node, and reports wrong clocks. Its terms, of which `core/state/clock.py` has the details:
+module connects both to the node, and reports wrong clocks. Start with `steer`: to *steer* is to adjust the cluster's time by
+the wall clocks and the other members.
 
-* To *steer* is to adjust the cluster's time by the wall clocks and the other members.
-* The cluster's time is *settled* once it no longer jumps with the wall clock, as it does after a start.
-* The *steady* clock counts from any moment, and never jumps.
-* The *offset*, `ahead_ns`, is the cluster's time minus the wall clock. An operator *accepts* it with a *reset*.
-* A *step* here is a jump of the wall clock, not a piece of work. A recorded step is *unconfirmed* until the next reset.
-* A *gap* is a long period without log entries. A *mark* is an entry with only the time.
-* An *outlier* is a node whose wall clock differs from that of most members.
-
-A jump needs a moment to be confirmed by the other members and recorded in the state. Until then, this node is *in doubt*
-about which tokens have expired. So it closes its clock gate, which holds requests back for at most `HOLD_SECONDS_MAX`.
+A *step* here is a jump of the wall clock, not a piece of work. It needs a moment to be confirmed by the other members and
+recorded in the state. Until then, this node is *in doubt* about which tokens have expired. So it closes its clock gate, which
+holds requests back for at most `HOLD_SECONDS_MAX`.
 """
 
 import asyncio
@@ -62,12 +56,15 @@ SERVED_AHEAD_NS: Final = 3 * NANOSECONDS // 2
 
 That covers the period until the next check has written the file. A restart takes about as long.
 """
+# An *outlier* is a node whose wall clock differs from that of most members.
 REPORT_DELAY_NS: Final = 3 * NANOSECONDS
 """When all clocks are set at once, each node is an outlier until the next announcements arrive."""
+# The *offset*, `ahead_ns`, is the cluster's time minus the wall clock.
 AHEAD_NS_MIN: Final = NANOSECONDS
 """A smaller difference between the two times is ignored, so that all nodes show the same dates."""
 AHEAD_STEP_NS: Final = NANOSECONDS // 10
 """A smaller change of the difference is ignored, so that a node keeps showing the same dates."""
+# A *mark* is a log entry with only the time.
 LAST_MARK_SECONDS_MAX: Final = 1.0
 """How long a cluster without a quorum delays the stop or seal of a node."""
 HOLD_SECONDS_MAX: Final = 2.5
@@ -96,12 +93,14 @@ class Timekeeper:
         self._file = TimeFile(directory) if directory else None
         clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks
-        # `_read_records` copies these four from the state.
+        # `_read_records` copies these four from the state. An operator *accepts* the present offset with a *reset*, a write
+        # to `sys/clock/reset`. A recorded step is *unconfirmed* until the next reset.
         self._accepted_ns = 0  # the accepted offset
         self._unconfirmed_ns = 0  # the total length of the unconfirmed steps
         self._undecided_ns = 0  # not 0 while an operator must decide whether a DR primary's steps were pauses
         self._steps: Steps = ()
-        self._set_at_ns = 0  # when the wall clock was last set, by the steady clock
+        # When the wall clock was last set, by the *steady* clock, which counts from any moment and never jumps.
+        self._set_at_ns = 0
         self._is_in_doubt = False
         self._gate = node.store.clock_gate
         if has_real_clocks:
@@ -139,6 +138,7 @@ class Timekeeper:
         self._report(Check.CLUSTER_TIME, self._time_fault(found))
         if self._file and self._clock.has_served and not node.is_sealed:
             self._file.store(node.store.now_ns() + SERVED_AHEAD_NS)
+        # `overlay.now_ns` is the time of the log's last entry. So an idle cluster gets a mark every `MARK_NS`.
         if node.level >= Level.ACTIVE and node.store.now_ns() - node.store.overlay.now_ns >= MARK_NS:
             with contextlib.suppress(ClusterError):  # The next check, or the next leader, repeats it.
                 node.store.mark_time()
@@ -157,7 +157,8 @@ class Timekeeper:
 
         began_ns = clocks.steady_ns()
         found = clocks.compare()
-        cautious_ns = clocks.cautious_ns(found)  # a time that is unlikely to be ahead, if the wall clock is in doubt
+        # None if most clocks agree with `found.wall_ns`. Otherwise it is a substitute that is unlikely to be ahead.
+        cautious_ns = clocks.cautious_ns(found)
         is_wall_trusted = cautious_ns is None
         expected_ns = self._expected_ns(found.wall_ns if cautious_ns is None else cautious_ns)
         self._clock.steer(expected_ns, clocks.guide(), is_agreed=is_wall_trusted, is_active=node.leads)
@@ -172,7 +173,7 @@ class Timekeeper:
         self._note_gap()
         self.note_offset()
         self._follow_step(found, is_agreed=found.has_majority and is_wall_trusted, was_set=was_set)
-        node.background.clock_steered()
+        node.background.clock_steered()  # If the offset has changed, this starts the engines' tasks that repair dates.
         node.publish(Event.CLOCK_STEERED)
 
     def _read_records(self) -> None:
@@ -187,6 +188,7 @@ class Timekeeper:
     def _expected_ns(self, wall_ns: int) -> int:
         """Return what the cluster's time should be at a reading of the wall clock."""
         with_offset_ns = wall_ns + self._accepted_ns
+        # The cluster's time is *settled* once it no longer jumps with the wall clock, as it does after a start.
         if self._clock.is_settled:
             return with_offset_ns
         # After a start, the wall clock may still include the recorded steps. If the cluster's time followed them, leases
@@ -200,6 +202,7 @@ class Timekeeper:
         if node.is_sealed:
             self._is_in_doubt = False
             return
+        # What the state lacks: positive for a step forward, and negative for a correction, which sets the clocks back.
         change_ns = unrecorded_ns(node.store.ahead_ns, self._accepted_ns, self._unconfirmed_ns) if is_agreed else 0
         is_unrecorded = change_ns != 0
         is_proposed = False
@@ -210,6 +213,8 @@ class Timekeeper:
         awaits_peers = seems_to_disagree and self._clocks.has_readings_before(self._set_at_ns)
         self._is_in_doubt = is_unrecorded or awaits_peers
         is_forward_step_proposed = is_proposed and change_ns > 0
+        # Doubt alone holds no request. The gate closes only when this node's clock has just been set, or this node has just
+        # proposed a step forward. So a doubt that outlasts `HOLD_SECONDS_MAX` does not close it again by itself.
         needs_hold = self._is_in_doubt and (was_set or is_forward_step_proposed)
         if needs_hold and not self._gate.is_closed:
             self._gate.is_closed = True
@@ -241,6 +246,7 @@ class Timekeeper:
 
     def _note_gap(self) -> None:
         """Propose the record of a gap at once, so that it precedes every deletion by the new time."""
+        # A *gap* is a long period without log entries: a stop of the cluster, or a start with clocks that were ahead.
         node = self._node
         store = self._node.store
         if node.level < Level.ACTIVE:
@@ -282,6 +288,8 @@ class Timekeeper:
             return DISPUTED
         if self._node.is_sealed:
             return ""
+        # Positive if the wall clock has gone back since the last reset, and negative if it has jumped forward. The cluster's
+        # time makes up a difference of up to `SLEWED_NS_MAX` by itself, so that is no fault.
         shift_ns = self._node.store.ahead_ns - self._accepted_ns
         if shift_ns > SLEWED_NS_MAX:
             return SHIFTED

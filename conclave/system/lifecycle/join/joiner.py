@@ -1,7 +1,7 @@
 """The new node's side of joining: contact a cluster, then prove to it that this node holds the unseal key.
 
 First, this node queries the cluster's number of shares; that changes nothing on either side. Once enough shares were
-entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. The response makes
+entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. Proving that makes
 this node a member. With several nodes in `retry_join`, the first one that responds is used. With an automatic seal, the
 challenge comes with the encrypted unseal key, and the node's key service replaces the shares.
 
@@ -160,6 +160,7 @@ class Joiner:
     async def contact_again(self) -> None:
         """Query the cluster's number of shares again, which may have changed; without a response, keep the old one."""
         contacted = self.contacted
+        # A *detached* node belongs to no cluster yet.
         assert contacted is not None, "a detached node that is initialized has contacted a cluster"
         with contextlib.suppress(JoinFailed, TimeoutError):
             async with asyncio.timeout(CONTACT_AGAIN_SECONDS_MAX):
@@ -199,20 +200,21 @@ class Joiner:
         challenge = await requests.fetch_challenge(target, self._node_id)
         if challenge.needs_tls:
             target = target.over_tls()
-        response = join_proofs.open_challenge(unseal_key, self._node_id, challenge.challenge)
-        if response is None:
+        secret = join_proofs.open_challenge(unseal_key, self._node_id, challenge.challenge)
+        if secret is None:
             self._failed("the unseal key is not that of the cluster")
             raise InvalidRequest(WRONG_KEY)
         request = self._node.membership.join_request()
         claims = join_proofs.JoinClaims(request.cluster_address, request.request_pem, request.incarnation, is_voter)
-        proof = join_proofs.prove(response, claims)
+        proof = join_proofs.prove(secret, claims)
         return request.private_key_pem, await requests.send_proof(target, request, proof, is_voter=is_voter)
 
-    # -- the condition --
+    # -- the condition `join` --
 
     async def resume(self) -> None:
         """Keep reporting a missing state, if this node was admitted before its start."""
         awaits_first_state = not (self._has_state() or self._node.store.is_corrupt)
+        # `peers` includes this node, so more than one means that it knows other members.
         if awaits_first_state and len(self._node.membership.peers()) > 1:
             await self._complete()
 

@@ -336,6 +336,7 @@ class PasswordRotation(Rotation, ABC):
         if not stored.next:
             raise self._replaced()
         notes = _notes(ctx).setdefault(self.task, _Unconfirmed(settles_ns=now_ns + SETTLE_SECONDS * NANOSECONDS))
+        # A call is *settled* once it is no longer expected to take effect.
         is_settled = notes.settles_ns <= now_ns
         valid = await self._probe(ctx, stored, notes, now_ns)
         if valid == stored.next:
@@ -352,7 +353,13 @@ class PasswordRotation(Rotation, ABC):
             # know that. The mount's own password must not be lost, so for that account, every leader waits much longer.
             wait_ns = LATE_SECONDS * NANOSECONDS if self.is_root else 0
             can_still_arrive = now_ns < notes.settles_ns + wait_ns
-            if valid and not can_still_arrive:  # The valid password is the current one, and stays.
+            # The first row that applies decides:
+            #
+            #   the current password logs in, and no call can still arrive   the next password is discarded
+            #   this call was not sent                                       both passwords stay; the task tries again
+            #   the earlier call is not settled, or this is `is_root`        the same
+            #   otherwise: rejected and settled, and no login has succeeded  a third password is set
+            if valid and not can_still_arrive:
                 await self._replace_next(ctx, expected=stored.next, password="")
                 raise
             if isinstance(error, NotSent):
@@ -383,6 +390,7 @@ class PasswordRotation(Rotation, ABC):
         try:
             await self._send(ctx, password)
         except (InvalidRequest, NotSent) as error:
+            # The third password has had no effect. The unconfirmed one may still be valid, so it is stored again.
             await self._replace_next(ctx, expected=password, password=unconfirmed)
             raise _StillUnknown(f"{UNKNOWN}: {error}") from None
         await self._prove(ctx, password)
@@ -435,6 +443,9 @@ class PasswordRotation(Rotation, ABC):
                     warning = UNVERIFIED
         except _FAILURES as error:
             warning = f"{UNCHECKED}: {error}"
+        # A warning means that the login was denied, skipped or impossible. The mount's own account then keeps both
+        # passwords, and any other account is committed with the warning. If the stored next password has changed
+        # meanwhile, `_finish` raises instead.
         if warning and self.load(ctx).next == password:
             if self.is_root:
                 # This call has had its response, so it counts as settled from now on.
@@ -452,7 +463,8 @@ class PasswordRotation(Rotation, ABC):
                 return True
             if not self.is_root:
                 return False
-            # A login with the current password resets the count of failures that could lock the account.
+            # A login with the current password resets the count of failures that could lock the account. If that login fails,
+            # too, further attempts are not safe.
             if not await self.accepts(ctx, stored.current):
                 return False
             if not await backoff.pause():

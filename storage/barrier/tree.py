@@ -109,10 +109,7 @@ class Directory:
         self._barrier = barrier
         self._bucketing = bucketing
         # The last path that `_locate` was given, and its result, because a write often follows a read of its record.
-        self._last: tuple[str | None, tuple[bytes, bytes]] = (
-            None,
-            (b"", b""),
-        )
+        self._last: tuple[str | None, tuple[bytes, bytes]] = (None, (b"", b""))
         self.id = directory_id
 
     def directory(self, path: str) -> Directory:
@@ -239,6 +236,7 @@ class Directory:
         walk: list[tuple[bytes, bytes | None]] = [(self._barrier.descend(self.id, path), None)]
         while walk:
             directory_id, marker = walk[-1]
+            # Even when the limit is used up, one key is read, to tell an empty directory from an unfinished one.
             keys = self._view.keys(directory_id, limit=min(max(left, 1), PIECE_RECORDS))
             if not keys:
                 walk.pop()
@@ -247,6 +245,7 @@ class Directory:
                     left -= 1
             elif left <= 0:
                 return False
+            # Records are deleted at once. Sub-directories go on the stack, and this directory is listed again after them.
             for key, name in zip(keys, self._names(keys), strict=True):
                 if name.endswith("/"):
                     walk.append((self._barrier.directory_id(directory_id, name.encode()), key))
@@ -308,6 +307,7 @@ class Directory:
         followers = self._view.followers()
         if followers is None:
             return sorted(self._names(self._view.keys(directory_id)))
+        # A directory is large if its sorted names are cached already, or if it has at least `LARGE_NAMES` keys.
         names = followers.get(directory_id)
         if not isinstance(names, SortedNames):
             keys = self._view.keys(directory_id, limit=LARGE_NAMES)
@@ -376,7 +376,8 @@ class Directory:
             parent_id = self._barrier.descend(self.id, parent + slash) if slash else self.id
             name = last.encode()
             key = self._barrier.child_key(parent_id, name)
-            # The start of the key then comes from a hash of the bucket, which the pattern has captured from the name.
+            # If the pattern captures a bucket from the name, a hash of that bucket replaces the start of the name's hash.
+            # `marker_key` only computes that hash; a bucket has no marker.
             if self._bucketing is not None and (bucketed := self._bucketing.match(last)):
                 key = in_bucket(key, self._barrier.marker_key(parent_id, bucketed[1]))
             location = key, name

@@ -100,10 +100,12 @@ class Branch:
         if self._span is None:
             return level
         # Each segment comes either with the `span` of the rules that go on below it, or with None for the one rule that ends
-        # in it. Either way, its rules are those from `start` to before `end`.
+        # in it. Either way, its rules are those from `start` to before `end`. For the rules `a` and `a/b`, "a" comes twice:
+        # first with None, and then with its span. So the branch with rules replaces the empty one.
         for segment, start, span in self._span.split(rules.paths):
             name = segment
             end = span.end if span else start + 1
+            # `offset` is the index at which this segment starts in each path. So this finds a `+` here or further on.
             if span and max(rules.wildcards[start:end]) >= self._span.offset:
                 level.toward_wildcard.add(name)
             if rules.has_wildcards and name == "+":
@@ -111,8 +113,10 @@ class Branch:
                 continue
             if rules.has_wildcards and span is None and name.endswith("*"):
                 name = name[:-1]
+                # A bare `*` matches all names alike, so it gives no stem.
                 level.stems += [name] if name else []
-            elif name:  # Otherwise the rule ends in a slash, or matches no secret.
+            # A segment is empty in `a/` and in `a//b`. No secret or folder has that name, so it gets no branch.
+            elif name:
                 level.names[name] = Branch(rules, span)
             if name and any(rules.grants[start:end]):
                 level.granted.add(name)
@@ -133,6 +137,7 @@ def descend(branches: Sequence[Branch], folder: str) -> Sequence[Branch]:
     """Return the branches with the rules that go on below a folder ("a/b/"); the folder is relative to `branches`."""
     for name in folder.split("/")[:-1]:
         below = (each for branch in branches for each in (branch.names.get(name), branch.wildcard))
+        # A branch that distinguishes no names is left out: one without rules, or with only a bare `*`.
         branches = [each for each in below if each is not None and (each.names or each.stems or each.wildcard)]
     return branches
 

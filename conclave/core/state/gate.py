@@ -68,6 +68,8 @@ class StateGate:
 
     def admits(self, request: Request, places: Places) -> bool:
         """Tell whether a request may be served from the state now."""
+        # This judges only the state. A request that passes can still wait for `holds_writes` or `is_looking`, which
+        # `core/node/execution.py` checks for writes. `core/node/local.py` checks `is_looking` for requests about this node.
         return self.is_open or Works.ON_UNCHECKED_STATE in places.of(request.path, request.operation)
 
     def hold(self, resume: Callable[[], None]) -> None:
@@ -141,8 +143,10 @@ class ClockGate:
     """
 
     def __init__(self) -> None:
+        # The timekeeper closes the gate by setting this attribute.
         self.is_closed = False
         self._held: list[Callable[[], None]] = []
+        # Until the real clocks are connected, two that stand still never show a step.
         self.connect(lambda: 0, lambda: 0, lambda: None)
 
     def connect(self, wall_ns: Callable[[], int], steady_ns: Callable[[], int], on_step: Callable[[], None]) -> None:

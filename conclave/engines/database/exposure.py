@@ -47,6 +47,7 @@ def _keeps_old_tls(ctx: Context, before: Connection, written: Connection) -> boo
 
     That holds for an exposed connection without the default, unless the write adds a host or removes an opt-out.
     """
+    # Here and below, `_securing_fields` serves as a test: its result is empty unless the connection is exposed.
     if before.defaults_to_tls or not _securing_fields(ctx, before):
         return False
     # A connection has an opt-out if it would be exposed even with the default.
@@ -75,6 +76,7 @@ async def check_switch_to_scram(ctx: Context, name: str, before: Connection | No
 
 
 async def _check_statements(owner: str, statements: Sequence[str]) -> None:
+    # `scanned` runs the check in a thread if the statements are long.
     if await scanned(statements, lambda: may_need_text(statements)):
         raise InvalidRequest(
             f"{AUTHENTICATION} cannot become {SCRAM}, because {owner} may need {{{{password}}}} as text; change those "
@@ -84,8 +86,10 @@ async def _check_statements(owner: str, statements: Sequence[str]) -> None:
 
 def advice_about_tls(ctx: Context, connection: Connection) -> str:
     """Return the end of the message about a failed login; empty unless only the default makes it use verified TLS."""
+    # An exposed connection does not use verified TLS, so the default has not caused the failure.
     if _securing_fields(ctx, connection):
         return ""
+    # Nor has it if the connection is safe even without the default: its host is local, or its own fields require TLS.
     if not _securing_fields(ctx, structs.replace(connection, defaults_to_tls=False)):
         return ""
     plugin = plugin_class(connection.plugin)
@@ -108,7 +112,7 @@ def risks_of_role(ctx: Context, name: str) -> Iterator[Risk]:
     role = ROLES.get(ctx, name)
     if role is None:
         return
-    # These are Vault's default statements if they give too many rights, as those for Redis do. Otherwise there are none.
+    # `unsafe_creation` has Vault's default statements if they give too many rights, as for Redis. Otherwise it is empty.
     unsafe = plugin_or_base(CONNECTIONS.get(ctx, role.db_name)).unsafe_creation
     if unsafe and expanded(_unwritten_statements(ctx, name) or role.creation_statements) == expanded(unsafe):
         yield Risk("its accounts can read every key", {"creation_statements": '["~PREFIX*", "+@read"]'})
@@ -124,6 +128,7 @@ def recovered_role(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, 
 def _unwritten_statements(ctx: Context, name: str) -> list[str]:
     """Return Vault's default statements if an imported or older role without statements still gets them; otherwise none."""
     role = ROLES.get(ctx, name)
+    # `needs_statements` marks a role that never gets the unsafe default. Every new role has it.
     if role is None or role.needs_statements or has_statements(role.creation_statements):
         return []
     return plugin_or_base(CONNECTIONS.get(ctx, role.db_name)).unsafe_creation

@@ -107,12 +107,17 @@ class Azure(RoleMethod):
 
     type = "azure"
     names_ignore_case = True  # Principals and groups are named by their object ids, which are GUIDs.
+    # A renewal does not call Azure, so a worker or a standby may execute it.
     preparable = frozenset({"renewal"})
     importer = "conclave.methods.azure.importing:AzureImporter"
+    # Its coroutines end at the request's deadline. The main process imports their `libraries` when it loads the mount.
     calls_outside = True
     libraries = ("conclave.sdk.connectors.http_pool", "jwt")
+    # A restore keeps a rotated client secret of the same account, and reports a secret that it sets back.
     compared = (COMPARED_ACCOUNT,)
+    # `sys/reports` covers the roles, and reports a schedule that lets the client secret expire.
     reported = (*RoleMethod.reported, CHECKED_SCHEDULE)
+    # The stored form of a role, and its fields in responses, for `RoleMethod`.
     role_type = Role
     role_fields = staticmethod(described)
 
@@ -179,6 +184,7 @@ class Azure(RoleMethod):
         ctx.storage.put(role_path(name), role)
         return Response()
 
+    # This tells policies whether a write of a role or of `config` is a create or an update.
     exists = exists_in(ROLES, setting="config")
 
     # -- logins --
@@ -191,6 +197,7 @@ class Azure(RoleMethod):
         if role is None:
             raise InvalidRequest(f'invalid role name "{sent.role[:200]}"')
         check_origin(ctx, role.parameters)
+        # The settings from before the first wait, for `confirm`.
         stored = _stored(ctx.storage)
         config = ctx.storage.recall("config", Config) or Config()
         azure = Session(ctx, account_of(ctx), config.retries)
@@ -260,6 +267,7 @@ async def _identity(ctx: MountContext, account: Account, audience: str, text: st
         Unavailable: the tenant's keys cannot be fetched.
     """
     address = f"{account.cloud.authority}/{account.tenant_id}"
+    # The keys and the issuer come from the discovery document at this address. Entra ID's issuer may differ from it.
     settings = ProviderSettings(address, is_discovered=True, has_other_issuer=True)
     provider = ctx.resource("keys", settings, lambda settings: Provider(settings, health_of(ctx, Azure.type)))
     try:

@@ -114,10 +114,13 @@ async def access_change(
             if access.credentials and access.credentials.private_key:
                 raise InvalidRequest(fault)
             step.advise(f"Google cannot be called until this is corrected: {fault}")
+        # `sent.credentials` is None if the write omits the key, or `screened` has removed it. The stored key then stays.
+        # For an empty text, `credentials` is None, which selects the node's default credentials.
         if sent.credentials is not None and credentials != access.credentials:
             if access.is_generated and access.credentials:
                 # Only this mount has the private half of a rotated key, so nobody can use that key after this write.
                 retire(step, _key_of(access.credentials))
+            # This also resets `previous` and `is_generated`. The removal of a previous key stays scheduled.
             access = Access(credentials, access.endpoints)
         step.storage.put(ACCESS, structs.replace(access, endpoints=_merged(access, endpoints)))
         ROOT_KEY.save(step, sent, is_disabled=is_disabled)
@@ -162,6 +165,7 @@ class GoogleMount(Engine):
             name=lambda *_: "config",
             rotated=Rotated(
                 logins=lambda _, access: logins_of(access, access.credentials),
+                # The restored record gets these fields from the live one, and the pending removals of its keys are kept.
                 merge=taking("credentials", "previous", "is_generated"),
                 tasks=lambda _, it: [task for key in (it.credentials, it.previous) if key for task in removals_of(key)],
             ),
@@ -191,11 +195,13 @@ class _RootKey(RootCredential):
 
     @override
     def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
+        # This sends no login. It returns the account and its secret, as they are stored or as the write `sent` has them.
         secret = _secret_of(access_of(ctx).credentials) if sent is None else sent.credentials
         return "", secret  # There is no separate name of the account: the key file has it.
 
     @override
     def moves(self, ctx: Context, sent: Any) -> bool:
+        # A write *moves* the key if it gives a service another custom address, which would get what the key signs or obtains.
         stored = access_of(ctx)
         written = Access(endpoints=_merged(stored, sent.custom_endpoint))
         return any(written.address(service) != stored.address(service) for service in written.endpoints)
@@ -208,7 +214,7 @@ class _RootKey(RootCredential):
 
     @override
     def check(self, ctx: Context) -> None:
-        _own_key(access_of(ctx))
+        _own_key(access_of(ctx))  # It raises if there is no key to rotate.
 
     @override
     async def replace_secret(self, ctx: MountContext) -> Response:
@@ -218,6 +224,7 @@ class _RootKey(RootCredential):
         return Response({"private_key_id": new.id}, warnings=await _finish_now(ctx, [old.task], _remove))
 
 
+# The arguments are the name of the rotation's lock, the type of its events, and the API path in those events.
 ROOT_KEY: Final = _RootKey(ACCESS, "gcp/root-rotate", "config", subject="the mount's key")
 
 
@@ -296,6 +303,8 @@ async def _remove_unused(ctx: MountContext, task: str) -> Step:
     google = Google(ctx, access)
     is_previous = access.previous is not None and access.previous.private_key_id == key.id
     if is_previous and access.credentials:
+        # Two things precede the deletion of the old key: a brief wait until the new key is archived, and a login with the
+        # new key. Google may not know that key yet, so a rejection is retried while the configuration stays the same.
         await await_backup(ctx)
         try:
             await google.exchange(
@@ -304,17 +313,19 @@ async def _remove_unused(ctx: MountContext, task: str) -> Step:
         except RequestError:
             await ctx.atomically(lambda step: ROOT_KEY.note_failure(step) if access_of(step) == access else None)
             raise
-    await google.token()  # The token is fetched now, so that the check below comes after this wait, too.
-    if await ctx.atomically(access_of) != access:  # The calls above may have waited for a long time.
+    # An operator may configure the key again during any wait, so the configuration is compared just before the deletion.
+    # `remove_key` would itself wait for an access token. Fetching the token here puts that wait before the comparison.
+    await google.token()
+    if await ctx.atomically(access_of) != access:
         return await _remove_unused(ctx, task)
-    record = await remove_key(ctx, google, key)
+    record_result = await remove_key(ctx, google, key)
 
     def finish(step: MountContext) -> Response:
         current = access_of(step)
         if is_previous and current.previous == access.previous:
             step.storage.put(ACCESS, structs.replace(current, previous=None))
             ROOT_KEY.note_failure(step, has_failed=False)
-        return record(step)
+        return record_result(step)
 
     return finish
 

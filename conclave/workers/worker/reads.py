@@ -52,6 +52,7 @@ class Worker(Protocol):
 class WorkerReads(Reader):
     """The reads of one worker. If the worker cannot finish a read, the main process serves it from the start."""
 
+    # The main process may have a route that a worker lacks. So a read whose plan is a rejection goes to `dispatch`.
     has_all_routes = False
 
     def __init__(self, worker: Worker, local: LocalState, channel: Channel) -> None:
@@ -83,6 +84,7 @@ class WorkerReads(Reader):
             self._confirm_now(reads)
 
     def _confirm_now(self, reads: list[Read]) -> None:
+        # `follow` applies the new entries to the mirror, so it must run before `has_read_lease` is checked.
         if self._local.is_leading and self._local.follow() and self._local.has_read_lease:
             self.confirmed(reads)
         else:
@@ -104,10 +106,12 @@ class WorkerReads(Reader):
 
     @override
     def _own_audit(self) -> None:
-        return None  # A worker records reads only in batches, after their handlers.
+        # An own audit would record a request before its handler runs. A worker records only in batches, after the handlers.
+        return None
 
     @override
     def _record(self, batch: Batch) -> Iterable[tuple[Read, Outcome]]:
+        # `Reader` sends the returned outcomes. If none are returned, `_recorded` responds to the reads or relays them.
         local = self._local
         count = len(batch.audited)
         began_seconds = time.perf_counter()
@@ -119,7 +123,9 @@ class WorkerReads(Reader):
             return ()
         unwritten = local.audit_files.write(batch.lines, 2 * count)  # A read has a request and a response record.
         if unwritten:  # The main process writes these lines, and `_recorded` sends the responses after its reply.
-            is_taken = len(unwritten) < len(batch.lines)  # by at least one device, which this worker has written
+            # Both have the lines by device. One device that accepts a record is enough, so the main process must know
+            # whether this worker has already written to one.
+            is_taken = len(unwritten) < len(batch.lines)
             message = Record(local.generation, unwritten, count, is_taken=is_taken)
             self._channel.request(message, partial(self._recorded, batch.audited))
             return ()

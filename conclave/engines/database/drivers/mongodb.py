@@ -85,8 +85,10 @@ class MongoDb(Plugin):
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 15) (.RoleName | truncate 15) (random 20) (unix_time)'
         ' | replace "." "-" | truncate 100 }}'
     )
+    # The fields about TLS that this plugin applies, and what messages suggest for a server without TLS.
     tls_fields = ("tls_ca", "tls_certificate_key")
     tls_opt_out = "tls=false in connection_url"
+    # The other fields that it reads, besides username and password. Forms offer only these, and propose the `samples`.
     connection_fields = (
         "connection_url",
         "disable_escaping",
@@ -101,8 +103,10 @@ class MongoDb(Plugin):
         "connection_url": "mongodb://{{username}}:{{password}}@localhost:27017/admin",
         "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
     }
+    # The driver's module, and the extra that installs it.
     library = ("pymongo", "mongodb")
-    libraries = ("pymongo.asynchronous.auth", "_colorize")  # The driver formats a stack, which imports `_colorize`.
+    # Modules that the driver would import only at its first connection. It needs `_colorize` to format a stack.
+    libraries = ("pymongo.asynchronous.auth", "_colorize")
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -139,7 +143,8 @@ class MongoDb(Plugin):
     @classmethod
     def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
         address = address_of(settings)
-        # Static roles name accounts in `address.database`. So they can mean the engine's own only if it is there, too.
+        # The result is the name by which a static role would mean the engine's own account, and that account's servers.
+        # Static roles name accounts in `address.database`. So the name is empty if the engine's account is elsewhere.
         name = next(iter(address.logins)).username if address.login_database == address.database else None
         scheme, _, hosts, _ = address.url.split("/", 3)
         return name or "", {(scheme, host) for host in hosts.split(",")}
@@ -199,6 +204,7 @@ class MongoDb(Plugin):
     @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         """Drop the account where it was created, even if the statement is invalid or names another database."""
+        # `hosts` has the database that the lease has recorded. This drop comes first, because the checks below can raise.
         dropped = [await self._drop(database, name) for database in hosts]
         texts = expanded(statements)
         if len(texts) > 1:
@@ -219,6 +225,8 @@ class MongoDb(Plugin):
     @override
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
         del statements
+        # A static role can have the engine's user name in another database, so the name alone does not identify the
+        # engine's account. The password does: that account's next password is in the settings before it is set.
         is_own = name == self._settings.username and password in self._settings.passwords
         database = self._address.login_database if is_own else self._address.database
         await self._run(database, {"updateUser": name, "pwd": password})
@@ -242,6 +250,11 @@ class MongoDb(Plugin):
 
     async def _log_in(self, clients: dict[Login, _Client]) -> Login:
         """Return the first login that the primary accepts; its client is then in `clients`."""
+        # The error tells the engine what has failed:
+        #
+        #   NotReady      the connection broke, or the plugin is closed; the engine repeats the call
+        #   NotAdmitted   a timeout, or any other failure that says nothing about the password
+        #   NotReached    the database has denied the password of every login
         failure = ""
         for login in list(self._logins):
             if self._is_closed:
@@ -268,6 +281,7 @@ class MongoDb(Plugin):
         self._running += 1
         try:
             client = self._clients[await self._log_in(self._clients)]
+            # The login may have taken long, so leadership and the deadline are checked after it.
             await confirm_leadership()
             if not seconds_left():
                 raise NotReached(CLOSED)

@@ -57,15 +57,21 @@ class Redis(Plugin):
     """A server, or the primary of a replicated one."""
 
     name_template = '{{ printf "V_%s_%s_%s_%s" (.DisplayName) (.RoleName) (random 20) (unix_time) | uppercase }}'
+    # Vault's default for a role without statements. It can read every key, so only older and imported roles get it.
     unsafe_creation: ClassVar[list[str]] = ['["~*", "+@read"]']
+    # Statements are not SQL, and the server does not cut long names off.
     syntax = None
     name_bytes_max = 0
+    # The fields about TLS that this plugin applies. Messages about a failed login suggest `ca_field` and `tls_opt_out`.
     tls_fields = ("tls", "ca_cert", "insecure_tls")
     ca_field = "ca_cert"
     tls_opt_out = "tls=false"
+    # The other fields that forms offer, besides username and password. They propose the `samples`.
     connection_fields = ("host", "port", *POOL_FIELDS)
     samples: ClassVar = {"host": "localhost", "port": "6379", "creation_statements": '["~cache:*", "+@read"]'}
+    # The driver's module, and the extra that installs it.
     library = ("redis", "redis")
+    # A connection needs no particular feature on the other members of the cluster.
     feature = None
 
     def __init__(self, settings: Settings) -> None:
@@ -118,6 +124,11 @@ class Redis(Plugin):
     async def _connect(self) -> Any:
         errors = driver("redis.exceptions", "redis")
         # During a rotation, the account has one of two passwords. Only a wrong password leads to trying the next one.
+        # The error tells the engine what has failed:
+        #
+        #   NotReady      a failure in `_NOT_READY`; the engine repeats the call
+        #   NotAdmitted   any other failure that says nothing about the password, such as an unreachable server
+        #   NotReached    the server has denied every password
         text = ""
         for password in dict.fromkeys((self._password, *self._settings.passwords)):
             connection = self._new_connection(password)

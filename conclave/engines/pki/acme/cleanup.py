@@ -75,7 +75,8 @@ def close_account(ctx: MountContext, account: Account, status: Status) -> None:
     """Store an account as revoked or deactivated, and remove its unfinished orders; a task continues if there are many."""
     account.status = status
     account.since_ns = ctx.wall_ns
-    # Older data has no records below `UNFINISHED`, so the recent orders are passed, too. This call also stores the account.
+    # `_cancel_orders` finds an account's unfinished orders in an index below `UNFINISHED`. Older data lacks that index, so
+    # the account's latest orders are passed, too. The call also stores the account.
     _cancel_orders(ctx, account, account.recent_orders)
 
 
@@ -99,6 +100,7 @@ def _cancel_orders(ctx: MountContext, account: Account, first_ids: list[str]) ->
         if order is not None and not order.serial:
             unfinished.append(order)
     _remove_orders(storage, account, unfinished)
+    # Each id leaves the index, even if its order is finished or gone. So the next step lists other ids.
     for each in ids:
         storage.delete(directory + each)
         ctx.unschedule(TASK + each)
@@ -113,6 +115,7 @@ def tidy(ctx: MountContext, progress: Progress, buffer_seconds: int, account_buf
     assert isinstance(storage, Records), "engines get this type"
     names, progress.cursor = storage.directory.list_piece(directory, progress.cursor, limit=STEP_RECORDS_MAX)
     kept_seconds = buffer_seconds if directory == ORDERS else account_buffer_seconds
+    # This clock leaves out jumps forward that no operator has accepted, so such a jump removes nothing early.
     before_ns = ctx.cautious_wall_ns - kept_seconds * NANOSECONDS
     for path in (directory + name for name in names):
         if directory == ORDERS:
@@ -141,7 +144,8 @@ def _tidy_order(storage: Storage, path: str, before_ns: int, progress: Progress)
         return
     account = order.owner(storage)
     has_valid_account = account is not None and account.status is Status.VALID
-    # Any certificate has been expired for the buffer by now. An unfinished order of a valid account is left to its task.
+    # If the order has a certificate, that expired more than `safety_buffer` ago. An unfinished order is removed only if its
+    # account is closed or gone; otherwise its task removes it when it expires.
     if has_certificate or not has_valid_account:
         _remove_orders(storage, account, [order])
         progress.deleted_orders += 1
@@ -175,6 +179,7 @@ def remove_account(storage: Storage, account: Account) -> None:
 def _tidy_account(ctx: MountContext, path: str, before_ns: int, progress: Progress) -> None:
     account = ctx.storage.get(path, Account)
     progress.accounts += 1
+    # `since_ns` is the time at which the account got its status. So a revocation here starts the buffer again.
     if account is None or account.order_count or account.since_ns >= before_ns:
         return
     if account.status is Status.VALID:

@@ -100,6 +100,7 @@ class Status(Struct):
 
     def note_written(self, header: Header) -> None:
         """Offer the times up to a stored segment, until the next survey."""
+        # The writer can still add segments to a period that has lost objects, but they do not make it restorable.
         if header.base != self.lost_base:
             self.written[header.base.name] = Period(header.base, header)
 
@@ -110,6 +111,7 @@ class Status(Struct):
             written: a copy of `self.written` from the survey's start. The survey replaces these periods, but segments that
                 were stored while it ran stay on offer.
         """
+        # `lost_since_ns` is settled first, because `first_promised_ns` must still see the periods from before this survey.
         if not periods:
             # All is lost. Remember the first promised time, which the next reset stores as the start of its gap.
             lost_since_ns = self.first_promised_ns or lost_since_ns
@@ -123,6 +125,7 @@ class Status(Struct):
 
     def report_loss(self) -> None:
         """Fail until the settings are written again. The next regular base can end the fault, too."""
+        # The archiver stores this fault in the settings, as `reports_loss`, so that the next leader reports it, too.
         if not self.faults.get("verification"):
             log.error("archiving failed", extra={"reason": LOST})
             self.faults["verification"] = LOST
@@ -141,6 +144,8 @@ class Status(Struct):
     def first_promised_ns(self) -> int:
         """The oldest restorable time, or the start of a gap before it; 0 if there is neither."""
         offered = self._offered()
+        # A time is *promised* if it is offered, or should be but was lost. Two values can show a loss before the oldest
+        # period: `lost_since_ns` from the survey, and the start of the gap that a reset has stored with its base.
         gap_since_ns = offered[0].base.gap_since_ns if offered else 0
         times_ns = (self.oldest_ns, self.lost_since_ns, gap_since_ns)
         return min((each for each in times_ns if each), default=0)

@@ -101,6 +101,7 @@ async def save(ctx: PageContext, name: str) -> Response:
     if editor.errors:
         return editor.render(400)
     if editor.dotenv_warnings:
+        # The error under "" is that of the whole form.
         editor.errors[""] = "not saved yet: check the values from the .env file, and save again"
         return editor.render(400)
     try:
@@ -133,6 +134,8 @@ async def _create(editor: Editor) -> Response:
         is_listed = await secret.is_listed()
         if is_listed:
             return _taken(editor, secret, existing)
+        # Without the list, the person must confirm the write with the checkbox "overwrite". A token that may not update
+        # needs no confirmation: the API denies its write if the secret exists.
         cannot_list = is_listed is None
         if cannot_list and secret.may.update and not editor.store.ctx.form.get("overwrite"):
             return editor.render(409, may_exist=True)
@@ -169,7 +172,11 @@ def _taken(editor: Editor, secret: Secret, existing: Snapshot) -> Response:
 async def _update(editor: Editor, secret: Secret) -> Response:
     current = await _current(secret)
     if secret.may.read and current.state == "live" and editor.draft.is_saved(current.data):
-        # The secret equals the draft. If it has also changed since the edit began, this is most likely a repeated save.
+        # The secret equals the draft. There are three cases:
+        #
+        #   the secret has changed since the edit began   most likely a repeated save; nothing is written
+        #   the draft changes nothing                     nothing is written
+        #   a row only switches between text and JSON     it is saved below; `is_saved` does not see that change
         is_repeated = any(editor.draft.changes_of_others(current.data))
         if is_repeated or _is_unchanged(editor, current):
             notice = "Your changes are already saved." if is_repeated else "Nothing has changed."

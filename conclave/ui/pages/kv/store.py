@@ -58,7 +58,7 @@ class Rights(NamedTuple):
     update_metadata: bool = False
     patch_metadata: bool = False
     delete_newest: bool = False
-    delete: bool = False
+    delete: bool = False  # any version, by its number; `undelete` reverses it
     undelete: bool = False
     destroy: bool = False
 
@@ -239,6 +239,7 @@ class Secret:
     async def comparable(self, version: int = 0) -> Snapshot:
         """Return a version with its values, or else its keys. A denial names the missing rule."""
         found = await self.look(version)
+        # `look` must come first, because it clears the rights that turn out to be denied.
         if self.may.read or self.may.subkeys:
             return found
         return await self.read(version, is_masked=True)  # This is sent for its denial.
@@ -249,12 +250,14 @@ class Secret:
         A path that needs an approval is taken out of `may`.
         """
         if self.may.read:
+            # `Guarded` is the denial of a call that needs an approval. Any other denial is raised.
             with suppress(Guarded):
                 return await self.read(version, is_masked=True)
             self.may = self.may._replace(read=False)
         if keys := await self._subkeys(version):
             return keys
         metadata = await self.metadata()
+        # `metadata` is empty both for a missing secret and after a denial. A denial has just cleared this right.
         if not self.may.read_metadata:
             return Snapshot("unknown")
         number = version or metadata.get("current_version", 0)
@@ -304,6 +307,7 @@ class Secret:
 
     async def change(self, before: Snapshot, data: Mapping[str, Any]) -> Reply:
         """Save `data` in place of the version `before`, as a write or a patch; raises like `write`."""
+        # A patch cannot create a secret, so a missing one is written whole if the token may create it.
         if not self.is_patched or (before.state == "missing" and self.may.create):
             return await self.write(data, before.version)
         patch = patch_between(before.data, data)
@@ -329,6 +333,7 @@ class Secret:
             if any("did not match the current version" in message for message in error.messages):
                 raise Outdated("somebody else has changed this secret meanwhile; reload the page") from None
             raise
+        # Only a patch gets this status.
         if reply.status == 404:
             raise InvalidRequest("your token may only patch this secret, and it is deleted or does not exist")
         return reply

@@ -62,9 +62,10 @@ class Comparison(NamedTuple):
     """The result of comparing the wall clocks."""
 
     wall_ns: int  # the time to use: this node's, or the majority's if it is an outlier
-    offset_ns: int  # this node's clock minus the median; 0 if that is too small to measure
+    # This node's clock minus the median, or 0 if that is too small to measure. On an outlier: minus the majority's time.
+    offset_ns: int
     is_outlier: bool
-    has_majority: bool
+    has_majority: bool  # False if the clocks are too far apart to form a majority
 
 
 class Clocks:
@@ -176,6 +177,7 @@ class Clocks:
         """
         now_ns, own_ns = self._prune_and_read()
         clocks = [own_ns, *(_wall_at(each, now_ns) for each in (self._hints | self._samples).values())]
+        # Of two clocks that disagree, neither has a majority, and the result is the earlier one.
         has_majority = 2 * _agreeing(clocks, found.wall_ns) > len(clocks)
         return None if has_majority else min(found.wall_ns, _median(clocks))
 
@@ -228,7 +230,8 @@ class Clocks:
         if not self._rejected_ns:
             return False
         opposing = len(self._rejected_ns) + differing
-        supporting = 1 + len(self._arrivals) - differing  # The 1 is this node.
+        # This node, and every peer that has sent a reading, unless its sample differs. A peer without a sample counts, too.
+        supporting = 1 + len(self._arrivals) - differing
         return opposing > supporting
 
     def _prune_and_read(self) -> tuple[int, int]:

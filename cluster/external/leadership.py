@@ -206,14 +206,21 @@ class Leadership:
 
     async def _replace(self, old: Head, amendment: Amendment, batch: Batch, *, is_last: bool) -> Head | None:
         """Write the next head; return None if the store's head is no longer `old`."""
+        #   the write                                                 the store's head afterwards
+        #   has data, is the last, or may not renew                   a new one, which is not renewable
+        #   the first heartbeat after data, a claim or a challenge    a new one, which is renewable
+        #   each further heartbeat, unless it amends the head         the same: a renewal
+        #
         # While a node initializes the cluster, the others take an unchanged head as a sign that it has died. A renewal leaves
         # the head as it is, so renewals begin only once the cluster is founded.
         may_renew = self._log.has_history and old.is_founded
         has_data = batch.entries or amendment.puts or amendment.deleted
         is_renewable = may_renew and not has_data and not is_last
+        # `committed` lets followers apply the entries of all earlier writes. `is_led=False` tells them of a resignation.
         new = structs.replace(amendment.change(old), committed=old.index, is_led=not is_last, is_renewable=is_renewable)
         if is_renewable and new == old:  # a renewal
             return await self._log.replace(old, old)
+        # `append` raises the head's `serial`, so the head changes even without entries. With entries, it also sets `index`.
         return await self._log.append(old, new, batch, amendment.puts, amendment.deleted)
 
     def _take_batch(self, free_bytes: int) -> Batch:

@@ -46,7 +46,7 @@ from conclave.storage.wal.store import EntryTuple, LogStore
 TERM_STEP: Final = 1000
 """The jump of the term: more than the elections that the lost members can have held."""
 LOSSLESS_TERM_STEP: Final = 100 * TERM_STEP
-"""The jump of the term if the recovery removes no member, as on a cluster of one node.
+"""The jump of the term if the recovery removes no member, as when a single node moves.
 
 A recovery has no keys, so it cannot record itself. `conclave/system/backup/lost_writes.py` infers it later from the
 term's growth, which may include several recoveries. If that growth modulo this constant is at least `TERM_STEP`, a member was
@@ -156,6 +156,7 @@ def examine(log: LogStore, machine: Machine) -> Survivor:
     return Survivor(
         identity=identity,
         term=term,
+        # If compaction has emptied the log, the last entry is the last applied one.
         last_term=log.term(last) if last >= log.first_index else machine.applied_term,
         last_index=last,
         commit_index=commit_index,
@@ -180,6 +181,8 @@ def recover(log: LogStore, machine: Machine, survivor: Survivor, cluster_address
     for number, change in enumerate(changes(survivor, cluster_address), 1):
         kind, data = encode_conf_change(change)
         added.append((term, survivor.last_index + number, int(kind), data))
+    # Only the added entries bring the new term. A sole voter that keeps its address normally needs none, and then its log
+    # and its term stay as they are.
     if added:
         _, _, commit = log.hard_state
         vote = survivor.identity.raft_id
@@ -217,6 +220,7 @@ def _membership_after(record: MembershipRecord, entry: Entry) -> MembershipRecor
     if entry.kind is EntryKind.NORMAL:
         return record
     change = decode_conf_change(entry)
+    # Only a change of one member is supported. `voters_outgoing` is set during Raft's joint consensus, which changes several.
     if len(change.changes) != 1 or record.conf_state.voters_outgoing:
         raise RecoveryRejected("the log holds a membership change that this version does not know")
     (single,) = change.changes

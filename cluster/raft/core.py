@@ -15,7 +15,7 @@ on that.
 Waiting for T is needless when the leader is known to be gone, for example because it has resigned or its connection broke. So
 the next few campaigns are *fast elections*, whose timeouts are based on L. `_fast_elections` counts those that are left.
 
-The order of the checks in `_accept_term` is part of the algorithm; comments there give the reasons.
+The order of the checks in `_accept_higher_term` is part of the algorithm; its comments say why.
 Source: Ongaro's dissertation, chapters 3, 4, 6 and 10; the semantics of etcd's Raft library.
 """
 
@@ -242,6 +242,7 @@ class Raft:
     def _accept_term(self, message: Message) -> bool:
         """Compare terms; return whether to process the message further."""
         kind = message.kind
+        # Term 0 means that the message has no term. Only a request for the leader may lack one: to propose, read or transfer.
         if message.term == 0:
             if kind not in _WITHOUT_TERM and kind is not MessageKind.TRANSFER_LEADER:
                 raise MalformedMessage(f"{kind.name} without a term")
@@ -400,6 +401,7 @@ class Raft:
         """Forget the leader, so that this node may vote at once. The caller knows that the leader is gone."""
         if self.role is not Role.FOLLOWER or self.leader == NO_NODE:
             return
+        # In the mode `ReadOnly.LEASE`, the leader serves reads without asking a quorum, and relies on this node's stickiness.
         if self.config.read_only is self.config.read_only.LEASE:
             self._events.append(MessageIgnored(None, self.id, "lease reads depend on the known leader"))
             return
@@ -471,6 +473,7 @@ class Raft:
         if self.leader != NO_NODE:
             self._fast_elections = FAST_ELECTIONS
         self._fast_elections = max(0, self._fast_elections - 1)  # this campaign uses one up
+        # An ordinary timeout is at least T, so a shorter one was chosen for a fast election.
         if self.role is Role.PRE_CANDIDATE and self.randomized_election_ticks < self.config.election_ticks:
             self.randomize_election_timeout()  # no node has responded: the short delay was for the first attempt only
         self.role = Role.PRE_CANDIDATE
@@ -539,6 +542,7 @@ class Raft:
 
     def end_fast_election(self) -> None:
         """Wait for T again: the leader is alive, or another candidate has this node's vote and will lead soon."""
+        # The count can be 0 while the timeout is still the short one of a fast election.
         if self._fast_elections or self.randomized_election_ticks < self.config.election_ticks:
             self._fast_elections = 0
             self.randomize_election_timeout()
@@ -617,6 +621,7 @@ class Raft:
         have replaced it by B, and the next leader by A again. The write of B is then still queued, and will overwrite A.
         """
         log = self.log
+        # The index is 0 if the log had no unstable entries, only a snapshot; see `_append_response`.
         if message.index and message.term == self.term:
             log.unstable.stable_to(message.index, message.log_term)
         if message.snapshot is not None:
@@ -686,9 +691,11 @@ class Raft:
         if unstable.entries or unstable.snapshot is not None:
             # This message comes back to `_appended` when the job is durable.
             responses += (self._append_response(snapshot is not None),)
+        # A change of the commit index alone needs no sync: after a crash, this node learns it again.
         must_sync = (
             bool(entries) or snapshot is not None or (hard_state.term, hard_state.vote) != (handed.term, handed.vote)
         )
+        # From now on, `next_entries` and `next_snapshot` leave out what this job writes. It stays unstable until `_appended`.
         unstable.accept_in_progress()
         self._handed_hard_state = hard_state
         return AppendJob(hard_state, entries, snapshot, responses, must_sync)

@@ -8,12 +8,8 @@ the field into a `Link`. The terms:
 * An *epoch* names a key. The key of an earlier epoch is *replaced*, and may have leaked (`replaced_keys.py`).
 
 Only the server has the keys, so the scan sends it *claims* in batches: the digest and the MAC of each record. A record is
-*authentic* if the server confirms its claim. An *interruption* is a fault, a record that contradicts its checkpoint, or a
-break in a node's chain. Memory grows with the number of runs and interruptions, not with that of records.
-
-A node that is killed during a write leaves a *torn* line, which is no fault. A torn line must start like a record, and
-contain no complete one. It is accepted at the end of the file, and before the first record of a run. So a line that is not
-authentic stays *doubtful* until the next line shows whether it is torn or a fault.
+*authentic* if the server confirms its claim. Any other line is a *fault*, unless it is *torn*: left incomplete by a node
+that was killed during a write.
 """
 
 import json
@@ -32,8 +28,10 @@ type Check = Callable[[bytes], Mapping[int, str]]
 
 BATCH_BYTES_MAX: Final = 8 << 20
 """Limit of the lines that wait for the server's response."""
+# An *interruption* is a fault, a record that contradicts its checkpoint, or a break in a node's chain. Memory grows with the
+# number of runs and interruptions, not with that of records.
 INTERRUPTIONS_MAX: Final = 1000
-"""After this many faults and breaks, the rest of a file is not read."""
+"""After this many, the rest of a file is not read."""
 _RECORD_START: Final = b'{"time":"'
 _TIME: Final = re.compile(rb'\{"time":"([0-9T:.Z-]{20,30})"')
 _ILLEGIBLE: Final = "illegible"  # sorts after every time
@@ -165,7 +163,8 @@ class _Scanner:
         self.interruptions = 0
         self._checkpoints = checkpoints
         self._replaced = replaced
-        self._open: dict[tuple[str, str], _OpenSegment] = {}  # by log and node
+        # By log and node. A *log* is one audit device with its destination. Each node has a chain of its own in each log.
+        self._open: dict[tuple[str, str], _OpenSegment] = {}
         self._doubtful: _Line | None = None  # torn or a fault, depending on the next line
         self._last_authentic: _Line | None = None
 
@@ -174,6 +173,9 @@ class _Scanner:
         link = line.link
         if link is not None:
             self.result.has_links = True
+        # A torn line must start like a record, and contain no complete one. It is accepted before the first record of a run,
+        # and at the end of the file (`finish`). So a line that is not authentic stays *doubtful* until the next line shows
+        # whether it is torn or a fault.
         doubtful, self._doubtful = self._doubtful, None
         if doubtful is not None:
             starts_run = epoch is not None and link is not None and link.number == 1
@@ -181,6 +183,7 @@ class _Scanner:
         if epoch is None or link is None:
             self._doubtful = line
             return
+        # `link.start` is the record's offset in the line. `has_header` is true for every record of a syslog device.
         if link.start and not link.has_header:
             # There is text before the record, and it is no syslog header. That is harmless in one case: several nodes
             # share the file, one has left a torn line, and another has appended this record to it.
@@ -224,6 +227,7 @@ class _Scanner:
 
     def _add_fault(self, line: _Line, problem: str) -> None:
         result = self.result
+        # Records from before the option `chain` was set are a fault, too. The count lets `verdict.py` excuse them.
         follows_only_unchained = line.number == result.unchained + 1
         if follows_only_unchained and line.link is None and _RECORD_START in line.text:
             result.unchained += 1
@@ -260,6 +264,7 @@ class _Scanner:
                 current.segment.last = link
                 return current.segment
             current.close()
+            # The ids of a node's runs ascend. A record breaks the chain unless it follows the last or starts a later run.
             starts_later_run = link.number == 1 and link.run > last.run
             if not (is_next or starts_later_run):
                 self.interruptions += 1

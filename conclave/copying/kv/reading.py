@@ -101,6 +101,8 @@ def read_paths(remote: Remote, folder: Folder, paths: Iterable[str], report: Rep
     def read(path: str) -> tuple[str, Secret | Refused | TooLarge | _OnlyListed | None]:
         try:
             secret = read_secret(remote, folder, path)
+            # A secret that was deleted since the listing is left out silently. So its folder is listed again, and only a name
+            # that is still there is reported. The empty path comes from no listing.
             if secret is None and path and remote.is_listed(folder.api_path("metadata", path)):
                 return path, _OnlyListed()
         except (Refused, TooLarge) as error:

@@ -56,8 +56,12 @@ class _Wrapped(Struct):
     warnings: list[str] | None = None
     auth: Auth | None = None
     mount_type: str = ""
-    is_absent: bool | UnsetType = UNSET  # its status is 404
-    batch_failure_code: int | UnsetType = UNSET  # any other `Response.status` but the default
+    # These two keep `Response.status`:
+    #   0, the default (200, or 204 if empty)      both are unset
+    #   404                                        `is_absent` is True
+    #   any other, as for a failed transit batch   `batch_failure_code` has it
+    is_absent: bool | UnsetType = UNSET
+    batch_failure_code: int | UnsetType = UNSET
 
 
 class _Info(Struct):
@@ -76,6 +80,7 @@ class _Envelope(Struct):
 
 def is_wrappable(response: Response) -> bool:
     """Whether a response has content to wrap."""
+    # A bare response, such as that of `sys/health`, has no envelope in which `wrap_info` could be sent.
     if response.wrap_info is not None or response.is_bare:
         return False
     return response.data is not None or response.auth is not None
@@ -157,6 +162,7 @@ def _put_away(
     token, record = Tokens(view).create(
         policies=[RESPONSE_WRAPPING],
         path=creation_path,
+        # The token gets a random accessor, and an index record that leads from the accessor to the token.
         is_indexed=True,
         ttl_seconds=ttl_seconds,
         explicit_max_ttl_seconds=ttl_seconds,
@@ -258,6 +264,8 @@ def find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
         record = find_token(ctx.view, wanted)
     if record is None or not is_wrapping_token(record):
         raise InvalidRequest(NOT_VALID)
+    # `above` returns the view of the token's namespace, which need not be an ancestor. `check_open` raises if that namespace
+    # is sealed, locked or being deleted.
     owner = ctx.view.above(record.namespace_id)
     check_open(owner)
     # The entry of a forwarded request normally includes its response. But the log is not encrypted with the key of a

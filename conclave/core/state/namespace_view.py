@@ -79,6 +79,7 @@ class NamespaceCipher:
 
     __slots__ = ("_held", "_keys")
 
+    # The default of `held` works because `bytes()` is empty.
     def __init__(self, keys: bytes | None, held: Callable[[], bytes | None] = bytes) -> None:
         self._keys = keys
         self._held = held
@@ -97,6 +98,7 @@ class NamespaceCipher:
         """Return the value that was encrypted for this location."""
         number, wrapped = _split(encrypted)
         place = slice(number * KEY_BYTES, (number + 1) * KEY_BYTES)
+        # For a key that is newer than all of `_keys`, the slice is empty. The keys that the node holds now are then tried.
         key = self.require_key()[place] or (self._held() or b"")[place]
         if not key:
             raise Sealed(NAMESPACE_SEALED)
@@ -132,6 +134,7 @@ def _key_at(key: bytes, location: bytes) -> bytes:
 class SealableDirectory(Directory):
     """A directory whose values need the key of a namespace. Listing and deleting work without it."""
 
+    # In this class, `key` is a record's storage key, not an encryption key. It is the `location` for the cipher.
     __slots__ = ("_cipher",)
 
     def __init__(
@@ -169,6 +172,8 @@ class SealableDirectory(Directory):
                 self._view.put(key, self._encrypt(key, name.encode(), self._cipher.decrypt(key, encrypted)))
         return name, len(encrypted)
 
+    # `Directory` calls these two for each value. The namespace's encryption is the inner one, and the barrier's the outer
+    # one. `sealed` is the stored record with both.
     def _encrypt(self, key: bytes, name: bytes, value: bytes) -> bytes:
         return super()._encrypt(key, name, self._cipher.encrypt(key, value))
 

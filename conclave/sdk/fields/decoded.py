@@ -87,6 +87,11 @@ def decoded_fields(request: Request, declared: Declaration | None, arguments: Ma
         name = field.encode_name
         if name in given and given[name] is None:  # Null empties such a field, so a denial of "" holds for it.
             found[name] = structs.replace(found[name], implied=("",))
+    # `values_of` computes further values of the field from the sent fields. There are two kinds:
+    #
+    # * With `only_denies`, they are other spellings of the sent value, such as a host name in punycode. A rule can deny
+    #   them, but need not allow them. `values_of` must return none unless the field was sent.
+    # * Otherwise they count as sent in this field, so a rule must also allow them.
     for field, (values_of, only_denies) in marked_fields(declared.fields, IMPLIED_BY):
         name = field.encode_name
         implied = values_of(given)
@@ -97,6 +102,8 @@ def decoded_fields(request: Request, declared: Declaration | None, arguments: Ma
     for field, placeholder in marked_fields(declared.fields, IN_PATH):
         if arguments.get(placeholder):  # The path has precedence.
             name = field.encode_name
+            # Rules judge the values of a field with `is_in_path`. But a rule that denies all parameters, or allows only
+            # others, does not reject the request for that field.
             is_in_path = given.get(name) is None
             found[name] = Decoded(arguments[placeholder], *known[name], is_in_path=is_in_path, placeholder=placeholder)
     return found

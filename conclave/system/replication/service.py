@@ -48,7 +48,7 @@ class Replication:
         self._follower: Follower | None = None
         self._task: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
-        self._scope = ENDED  # open while this node is the active one
+        self._scope = ENDED  # a closed scope; `start` sets one that is open while this node is the active one
         metrics = vault.pipeline.metrics
         metrics.replication_lag.follow(self._gauge(lambda status: status["lag_seconds"]))
         metrics.replication_failing.follow(self._gauge(lambda status: status["connection_state"] != "ready"))
@@ -57,7 +57,7 @@ class Replication:
     def start(self, scope: Scope) -> None:
         """Follow the primary whenever the cluster is a secondary, on the active node."""
         self._scope = scope
-        scope.defer(self._adapt)
+        scope.defer(self._adapt)  # When the scope ends, this drops the follower.
         self.vault.subscribe(scope, Event.ROLE_CHANGED, self._adapt)
         self._adapt()
 
@@ -107,6 +107,8 @@ class Replication:
             if not self.vault.role.is_secondary:
                 raise InvalidRequest(PROMOTED if self.vault.role.is_primary else NOT_A_SECONDARY)
             follower = self._new_follower()
+            # A promotion first *claims* the archive as its new owner. `is_forced` proceeds if the archive cannot be used.
+            # `ignores_claim` proceeds if another cluster has claimed it, or if a claim cannot be verified.
             warning = await promote(follower, is_forced=is_forced, ignores_claim=ignores_claim)
             assert follower.promoted_at is not None, "any other outcome is an error"
             return follower.promoted_at, [warning, *follower.warnings]
@@ -171,12 +173,17 @@ class Replication:
             "connection_state": connection_state,
             "secondary_id": upstream.secondary_id if upstream else "",
             "known_secondaries": [],
+            # On a former primary, the segment that completed its demotion; otherwise 0.
             "last_dr_wal": self.vault.role.last_segment,
             "lag_seconds": _age_seconds(view, progress.until_ns),
             "pairing_may_help": bool(why_idle) or pairing_may_end_fault,
             "superseded": progress.is_superseded,
             "generation": progress.generation,
+            # How this cluster's archives differ from the primary's, and a warning for each of the two summands below.
             "differences": differences(view) + expiry_warnings(view) + pause_warnings(view),
+            # How much too early tokens would expire after a promotion. The first summand is how far the primary's cluster
+            # time is behind this cluster's (`primary_time.py`). The second is a jump of the primary's wall clock that may
+            # have been a pause, until the operator decides that.
             "early_expiry_seconds": early_expiry_seconds(view) + undecided_ns(view) // NANOSECONDS,
             "reason": why_idle or fault,
         }

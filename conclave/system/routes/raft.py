@@ -6,8 +6,8 @@ which it can decrypt only with the unseal key, and proves that in `bootstrap/ans
 A read with `writes=True` changes nothing here; the option makes it run on the leader, whose view it shows. `Works` explains
 the flags of each route. `lifecycle.vault` is this node's core, a `Vault`.
 
-JSON recorded from a real server; where its consensus differs from this server's (for instance, its standbys may return
-outdated state), the operation says so.
+Source: JSON recorded from a real server. An operation says where that server's consensus differs; for instance, its
+standbys may return outdated state.
 """
 
 import base64
@@ -142,6 +142,7 @@ class RaftOperations:
     """The consensus part of `sys/`."""
 
     lifecycle: Lifecycle
+    # The web interface offers no generated page for the paths that start like these (`Engine.unlisted`).
     unlisted = (
         "ha-status",
         "step-down",
@@ -156,6 +157,7 @@ class RaftOperations:
     def ha_status(self, ctx: Context) -> Response:
         """List the nodes, with the leader's last contact to each."""
         nodes = [self._ha_node(peer, ctx.wall_ns) for peer in self.lifecycle.vault.membership.peers()]
+        # `is_doubled` repeats `nodes` at the top level of the response, beside `data`.
         return Response({"nodes": nodes}, is_doubled=True)
 
     @staticmethod
@@ -171,6 +173,7 @@ class RaftOperations:
             "upgrade_version": peer.version,
         }
 
+    # With `is_local`, the core never forwards the request. The handler does that itself, so that it can name the leader.
     @operation(
         "step-down",
         update=StepDown,
@@ -233,6 +236,7 @@ class RaftOperations:
             server_name=body.leader_tls_servername,
         )
         await self.lifecycle.joining.begin(target, is_voter=not body.non_voter, keep_trying=body.retry)
+        # `is_bare` sends the data as the whole body, without the envelope.
         return Response({"joined": True}, is_bare=True)
 
     @operation(

@@ -68,6 +68,8 @@ class Run:
     def end(self, *, is_exact: bool) -> None:
         """Let the checkpoint cover all records; see `Chain.end_run`."""
         self._due = self.tail
+        # A final checkpoint tells the verifier that the run has no later record. `is_exact` is False if that is not certain,
+        # as after a write that has timed out: its record may still arrive.
         self._start = structs.replace(self._start, is_final=is_exact)
 
 
@@ -103,9 +105,12 @@ class Writer(Chain):
             # such a line only before the start of a run, so the next record must start a new one.
             self.end_run()
             raise
+        # The records of `audit verify` do not move the checkpoint, so there is nothing to commit after them.
         if not self._keeper.is_awake and not is_verification:
             self._keeper.wake()
 
+    # Workers append to the same run (`shared_file.py`). They continue it from `position`, and `advance` then counts their
+    # records.
     @override
     def position(self) -> tuple[str, bytes, Tail] | None:
         return None if self._run is None else (self._run.epoch, self._run.label, self._run.tail)

@@ -37,6 +37,7 @@ class PolicyCheck(Struct):
 class PolicyCheckOperations:
     """The policy check's part of `sys/`."""
 
+    # `is_granted`: a token needs no rule for this path. `writes=False`: any node serves it like a read.
     @operation("policies/check", update=PolicyCheck, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def check_policy(self, ctx: RequestContext, body: PolicyCheck) -> Later:
         """Show the first error of a policy, or else its warnings, each with its line; nothing is stored."""
@@ -126,16 +127,20 @@ class _KnownMounts:
         namespaces = self._view.namespaces
         here = self._view.namespace
         namespace, rest = namespaces.descend(here, start)
+        # The result must not reveal a hidden namespace. So the path is then treated as one in the request's namespace.
         if not self.knows_all(namespace):
             namespace = here
             rest = start
         may_list = self._may(self._prefix(namespace) + "sys/namespaces/", Operation.LIST)
         if self._view.within(namespace).is_sealed or any(each.lock for each in namespaces.lineage(namespace)):
             return None
+        # A wildcard in the first segment, as in `team*`, may match a child namespace. Whether there is one counts only if the
+        # client may list them.
         may_match_child = is_open and "/" not in rest
         if may_match_child and may_list and namespaces.has_children(namespace):
             return None
         return self.router(namespace), rest
 
     def _prefix(self, namespace: Namespace) -> str:
+        # The namespace's path relative to the request's, such as "team/"; empty for the request's namespace itself.
         return namespace.path.removeprefix(self._view.namespace.path)

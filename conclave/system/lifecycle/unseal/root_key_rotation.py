@@ -152,8 +152,9 @@ class Verdict(IntEnum):
     """The other member's decision."""
 
     DONE = 0
-    NOT_NOW = 1  # it is sealed, or has not applied the change itself
-    REJECTED = 2  # the requester was sealed when its root key was replaced, or later
+    NOT_NOW = 1  # it is sealed, has not applied the change itself, or does not know the sender's root key
+    # The requester was sealed when its root key was replaced, or later; or that key is no longer accepted as a proof.
+    REJECTED = 2
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -237,6 +238,7 @@ class RootKeyRotation:
                 self._replace(inner.view, root_key, is_full=is_full)
                 return step(inner, root_key)
 
+            # `conclude` runs the request's last step in one transaction, and waits for its commit.
             return await ctx.conclude(lambda inner: replace(core_context(inner)))
 
     async def change_in_background(self, scope: Scope, write: RootKeyWriter) -> None:
@@ -293,8 +295,11 @@ class RootKeyRotation:
             Unavailable: no member has accepted the key, although an unsealed one keeps up with the log.
         """
         message = Message(VERSION, Kind.OFFER, wrap(keys.root_key, OFFER_PURPOSE, root_key))
+        # `is_sealed` is None for a member that has not reported it yet.
         unsealed = [peer for peer in self._others() if peer.is_sealed is False]
         replies = await together(self._call(peer, message) for peer in unsealed)
+        # One acceptance is enough. Without any, the change still proceeds if no unsealed member `keeps_up`, which means that
+        # it was heard from recently, and its log is not far behind.
         is_accepted = False
         late = []
         for peer, reply in zip(unsealed, replies, strict=True):
@@ -313,12 +318,15 @@ class RootKeyRotation:
     def _replace(self, view: StateView, root_key: bytes, *, is_full: bool = False) -> None:
         keys = self._vault.serving_keys()
         known = _known(view, keys)
+        # An *epoch* is a series of key terms with a random key of its own. Each new root key starts one.
         depth = Depth.FULL_EPOCH if is_full else Depth.EPOCH
         previous_root_key = rotation.rotate(view, keys, root_key, depth=depth)
         unsealed = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
         known = known.replaced(previous_root_key, unsealed, view.now_ns)
+        # The *member secrets* are records that the root key wraps; `ROOT_KEYS` is one. Both calls wrap with the root key of
+        # this transaction's keyring, so they must follow `rotate`.
         wrap_secrets(view, keys, known.earlier)
         store_secret(view, keys, ROOT_KEYS, msgspec.msgpack.encode(known.retired() if is_full else known))
 
@@ -356,6 +364,8 @@ class RootKeyRotation:
     @staticmethod
     def _serve_offer(keys: Keys, message: Message) -> Reply:
         """Store a root key that is about to take effect. It has no meaning unless it later opens the keyring."""
+        # `root_keys` has all root keys that this node trusts: the current one first, then the others in the order of their
+        # arrival. `offer` adds one.
         for root_key in keys.root_keys:
             try:
                 keys.offer(unwrap(root_key, OFFER_PURPOSE, message.wrapped))
@@ -458,10 +468,12 @@ class RootKeyRotation:
         except StorageError:
             return False
         is_other_cluster = keyring.name_key != keys.barrier.keyring.name_key  # The name key never rotates.
+        # `open_keyring` also tries root keys from before a full rotation. Those are not in `root_keys`, and must not unseal.
         if not vault.is_sealed or root_key not in keys.root_keys or is_other_cluster:
             return False
         opened = Keys(root_key, Barrier(keyring), keys.public_key)
         # The node keeps its other root keys. But after a full rotation, those before the new one are no longer trusted.
+        # `full_term` is the first key term of the last full rotation.
         is_past_full_epoch = keyring.full_term > keys.barrier.keyring.full_term
         first_kept = keys.root_keys.index(root_key) if is_past_full_epoch else 0
         _offer_all(opened, keys.root_keys[first_kept:])

@@ -110,7 +110,11 @@ def _count(raft: Raft, message: Message) -> None:
     raft.tracker.record_vote(message.source, not message.reject)
     if raft.role is Role.CANDIDATE:
         if message.source == raft.id:
-            raft.election_elapsed = 0  # the requests leave only now, and the others still have to write the term
+            # The own vote is durable, so the requests leave only now. The election's timeout starts again, because the
+            # other nodes still have to write the term.
+            raft.election_elapsed = 0
+        # The vote looks split if a voter has rejected this node, and at most one has not responded. `votes_split` may then
+        # shorten the time until the next campaign. This one goes on, and can still be won.
         if raft.tracker.is_split():
             raft.votes_split()
     result = raft.tracker.vote_result()

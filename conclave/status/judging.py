@@ -122,6 +122,13 @@ def _with_unsealing(problem: Problem, status: Status) -> Problem:
         conditions = member.conditions
         is_migrating = False
         key_service_may_fail = status.has_automatic_seal
+    # These messages are the node's own texts (`system/lifecycle/unseal/unsealer.py`, `server/early_warnings.py`).
+    # `seal_message` is empty unless its configured seal differs from that of the state. The first row that fits applies:
+    #
+    #   the member has no API address, or an expired certificate     no command
+    #   a migration to another seal is due                           `operator unseal -migrate`
+    #   its seal differs otherwise, or a key service may be failing  no command
+    #   otherwise                                                    `operator unseal`
     messages = {each.name: each.message for each in conditions}
     seal_message = messages.get(Check.SEAL_CONFIG.label, "")
     certificate_message = messages.get(Check.CERTIFICATE.label, "")
@@ -221,6 +228,7 @@ def _of_members(status: Status) -> Iterator[Problem]:
         Check.LAGGING.label: "A restarted node catches up by itself. If the lag grows, check its disk and its network.",
     }
     for member in status.members:
+        # The states "unreachable", "sealed" and "lagging" are also the labels of their checks.
         if remedy := remedies.get(member.state):
             state = f"{member.lag:,} entries behind" if member.state == "lagging" else member.state
             can_wait = _may_be_restarting(member, status)
@@ -293,4 +301,5 @@ def _of_snapshots(status: Status, now_seconds: float) -> Iterator[Problem]:
         yield Problem(Check.NO_SNAPSHOT.label, "No snapshot is known", remedy)
     elif (age_seconds := now_seconds - last.saved.timestamp()) > age_seconds_max:
         title = f"The last snapshot is {format_duration(int(age_seconds))} old"
+        # It is a fault only if a schedule should have saved a newer one.
         yield Problem(Check.OLD_SNAPSHOT.label, title, remedy, can_wait=not interval_seconds)

@@ -58,7 +58,9 @@ class _Match(NamedTuple):
 
     objects: list[tuple[str, set[str]]]  # all paths, from `Record.objects`
     fitting: list[set[str]]  # the operations at those paths that the query names
-    is_routed: bool  # whether the record has one of the query's `routes`
+    # Whether the record has one of the query's `routes`. A route is another path and operation that reach the query's object,
+    # such as the path with its id instead of its name.
+    is_routed: bool
 
 
 class Scanner:
@@ -188,6 +190,7 @@ class Scanner:
             if query.paths:
                 self._note_remount(record)
                 self._learn_about_path(record, match)
+        # A refused look-up above the query's path is kept, too, but in `_refusals`: only `found` can tell whether it counts.
         refused = record.refused_path
         is_refused_above_path = refused and any(each.startswith(refused) for each in query.paths)
         if not (is_asked or is_refused_above_path):
@@ -214,7 +217,7 @@ class Scanner:
     def _is_by_person(self, record: Record) -> bool:
         """Tell whether the query names the client of a record."""
         auth = record.auth
-        if record.is_before_login:
+        if record.is_before_login:  # In the request of a login, `auth` describes an earlier token, not who logs in.
             return False
         entity_id = auth.entity_id or auth.creator_entity_id
         if entity_id in self._who or auth.display_name in self._display_names or record.failed_login in self._who:

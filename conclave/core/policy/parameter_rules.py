@@ -79,6 +79,7 @@ class _Parameter:
     """
 
     def __init__(self, spelled: str, value: Any) -> None:
+        # Of the fields that the handler does not declare, only those with names of policies can be decoded.
         self.field = value if isinstance(value, Decoded) else undeclared(spelled.lower(), value)
         self.sent, others = (value, ()) if self.field is None else (self.field.sent, self.field.names)
         self.spellings = (spelled, *others)
@@ -160,12 +161,14 @@ class _Comparer:
         texts = set(map(_text, _entries([sent])))
         patterns = set(map(_text, denied))
         texts.update(field.implied if field else ())  # further spellings, such as the other names of an object
+        # `loose_decode`, which few fields have, takes even more spellings for one value. Only denials use it.
         decoders = () if field is None or sent is None else (field.decode, field.loose_decode)
         for decode in filter(None, decoders):
             if field is None or (meant := decode(sent)) is None:
                 continue
             texts.update(map(_text, _entries(meant) or [""]))
             texts.update([clean_value(text) for text in texts])
+            # A denied value with one entry becomes a further pattern. One with several is compared here, without globs.
             for values in filter(None, map(decode, denied)):
                 if len(values) == 1:
                     patterns.add(_text(values[0]))

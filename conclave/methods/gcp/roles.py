@@ -113,6 +113,7 @@ class WriteRole(TokenFields):
         Meta(description="gce: the instance must have all of these labels, each as `key:value`."),
         read_as_map(_label_texts),
     ] = None
+    # It is not stored. The handler in `method.py` checks it against `Role.admits_strangers`.
     allow_strangers: Annotated[
         bool | None,
         Meta(description="gce: permits a write that leaves the role without projects and named service accounts."),

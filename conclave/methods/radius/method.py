@@ -117,12 +117,16 @@ class Radius(Engine):
     """Login with an account of a RADIUS server."""
 
     type = "radius"
+    # An entry of `users/` can be recovered from a snapshot.
     recoverable = (Recoverable("users/{name}"),)
+    # Policies judge the name in the path in lower case, but `login` gets it as it was typed.
     spellings = (Spelling("login/{urlusername}", lambda name: name.strip().lower(), keeps_typed=True),)
     names_ignore_case = True
+    # Reports list the configuration as unsafe if it has such a risk.
     reviewed = (Reviewed("config", _risks_of_config),)
     importer = "conclave.methods.radius.importing:RadiusImporter"
     calls_outside = True
+    # With `calls_outside`, a node would otherwise import the HTTP client, which this method does not need.
     libraries = ()
 
     @operation("login", update=Credentials, authenticated=False)
@@ -157,6 +161,7 @@ class Radius(Engine):
             evidence=body.password,  # The token keeps it, so that `renewal` can authenticate again.
             possible_names=possible_names,
             possible_policies=await _possible_policies(ctx.storage, typed, possible_names),
+            # The core adds the existing aliases of this name in other realms to `possible_names`.
             has_realms=True,
         )
         return Response(login=login)

@@ -26,6 +26,7 @@ MESSAGE_CHARACTERS_MAX: Final = 1_000
 FRAGMENT_CHARACTERS_MIN: Final = 6
 """The shortest part of a new password that is hidden in a message."""
 POOL_FIELDS: Final = ("max_open_connections", "max_idle_connections", "max_connection_lifetime")
+# The database's name in an address: a final "/shop", or "dbname=shop". Without it, the address names only the server.
 _NOT_SERVER: Final = re.compile(r"(?<![:/])/[\w-]{0,1024}$|\bdbname=[\w-]*")
 _ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
 
@@ -46,7 +47,7 @@ class Settings(Struct, frozen=True):
         details: the plugin's fields, as they were written.
         username: of the engine's account.
         passwords: of that account; the first that opens the database counts.
-        opened: see `records.Connection`.
+        opened: is raised to reconnect.
         is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
         is_new: whether it is being written. Stored connections keep working with parameters that a write rejects.
         is_static: whether the login is that of a static role, which only `verify` uses.
@@ -170,16 +171,17 @@ class Plugin(ABC):
 
     @classmethod
     def securing_fields(cls, settings: Settings) -> Mapping[str, str]:
-        """Return the fields of the write that requires verified TLS, without secrets; none unless it is exposed.
-
-        `sdk/connectors/default_tls.py` has the rule.
-        """
+        """Return the fields that an operator must write to require verified TLS, without secrets."""
+        # There are none unless the connection is *exposed*: its password can leave the machine without verified TLS
+        # (`sdk/connectors/default_tls.py`).
         del settings
         return {}
 
     @classmethod
     def unfilled(cls, purpose: Purpose, statements: Sequence[str]) -> str:
         """Return the name of a placeholder that is known to have no value; empty if there is none."""
+        # A plugin without `has_standard_placeholders` may fill further ones itself, so an unknown name is accepted there.
+        # `CREATION` has all the standard names. One of these must always fit the purpose: a renewal has no {{password}}.
         for name in placeholders_in(statements, cls.syntax):
             may_be_own = (
                 not cls.has_standard_placeholders and name.isidentifier() and name not in Purpose.CREATION.value
@@ -196,11 +198,14 @@ class Plugin(ABC):
         """Return a warning if a restart of the database would undo changes of accounts. It follows a `verify`."""
         return ""
 
+    # After an uncertain `set_password`, the engine tries to log in with the new password. A database may also deny that
+    # login for another reason, such as this node's address.
     async def checks_password(self, name: str, statements: Sequence[str]) -> bool:
         """Tell whether a denied login from this node shows that `set_password` has had no effect."""
         del name, statements
         return True
 
+    # A *namesake* is another account with the same user name. In MySQL, it has another host.
     async def changes_namesake(self, statements: Sequence[str]) -> bool:
         """Tell whether `set_password` for the engine's own user name certainly changes only other accounts."""
         del statements
@@ -269,8 +274,11 @@ def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = (
         new_passwords: those in statements. Messages quote them with escapes, or cut off, so their parts are hidden too.
     """
     size = FRAGMENT_CHARACTERS_MIN
+    # Each new password as it is, and as SQL escapes it: with its apostrophes and backslashes doubled.
     forms = [form for each in new_passwords for form in (each, re.sub(r"""['\\]""", r"\g<0>\g<0>", each))]
     parts = {form[at : at + size] for form in forms for at in range(len(form) - size + 1)}
+    # Each match is overwritten with null characters, and each run of those becomes one "[password]". The search is in the
+    # original text, so it also finds a secret that overlaps another, or that the cut at the limit splits.
     characters = list(text[:MESSAGE_CHARACTERS_MAX])
     for secret in filter(None, {*passwords, *forms, *parts}):
         at = text.find(secret, 0, len(characters) + len(secret))

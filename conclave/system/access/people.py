@@ -67,7 +67,7 @@ class Person(Struct, frozen=True):
     def spelling(self) -> str:
         """A name that finds it: that of a login, or else its entity's id."""
         for login in self.logins:
-            if login.is_usable:
+            if login.is_usable:  # It is not just the alias of a deleted user or role.
                 return login.spelling
         return self.entity.id if self.entity else ""
 
@@ -103,7 +103,7 @@ def person_of(reader: Reader, logins: Logins, entity: Entity) -> Person:
 
 async def read_person(reader: Reader, entity: Entity) -> Person:
     """Return an entity with its logins, without reading anybody else's."""
-    logins = Logins.so_far(reader)
+    logins = Logins.so_far(reader)  # only those that this reader has read already; `Logins.read` would read all
     await logins.read_of(entity)
     return person_of(reader, logins, entity)
 
@@ -276,6 +276,8 @@ def _metadata_items(reader: Reader, person: Person) -> list[tuple[str, str]]:
 
 def _spelling(person: Person, asked: str) -> str:
     """Return a name that tells a person from the others who fit the asked one."""
+    # With an entity, that is "userpass/kate" for the asked "kate", or else the entity's id. Without one, it is the login's
+    # spelling, too. But if many share the login, or if that spelling is the ambiguous one, it is the login's API path.
     if person.entity is None:
         login = person.logins[0]
         return login.spelling if login.alias_name and login.spelling != asked else login.path
@@ -328,5 +330,6 @@ async def leases_held(reader: Reader, tokens: Iterable[TokenRecord]) -> AsyncIte
 
 
 def _may_see(reader: Reader, lease: LeaseRecord) -> bool:
+    # After a denial, `may` notes that the result leaves out "leases".
     may_list = reader.may("leases", f"sys/leases/lookup/{lease.path}/", Operation.LIST)
     return may_list and reader.may("leases", "sys/leases/lookup", Operation.UPDATE, lease_id=lease.id)

@@ -51,6 +51,9 @@ async def reencrypt_records(node: CoreNode, archives: Archives, scope: Scope) ->
 
     async def work() -> None:
         pace = Pace(node, scope, archives)
+        # `pace.commit` pauses to leave time for clients, and runs a step in a transaction. It returns the step's result once
+        # all that the step has read and written is committed. This step only reads: unlike the keyring in use, which may be
+        # only proposed, its result is certain to be committed.
         _, keyring = await pace.commit(lambda view: node.serving_keys().stored_in(view.transaction))
         if keyring.has_terms_to_end:
             rewriter = _Rewriter(node, pace, keyring.full_term)
@@ -65,6 +68,7 @@ async def follow_ended_terms(node: CoreNode, archives: Archives, scope: Scope) -
 
     async def work() -> None:
         view = node.reading()
+        # The primary's `_end_terms` has stored its oldest term in the record `REENCRYPTION_KEY`, which is replicated.
         if view.barrier.keyring.oldest_term < (term := read_reencryption(view).oldest_term):
             await _Rewriter(node, Pace(node, scope, archives), term).finish()
 

@@ -238,8 +238,10 @@ class Migrations(Struct, array_like=True, frozen=True):
 class MountOperations:
     """The mount tables' part of `sys/`."""
 
+    # The reads at these patterns also work in a loaded snapshot.
     snapshot_reads = ("auth", "auth/*", "mounts*", "internal/ui/mounts")
     jobs: JobRunner
+    # The generated pages of the web interface do not offer the paths that start with these.
     unlisted = ("auth", "mounts", "remount/")
 
     @operation("mounts/{path...}/tune", read=True, works=Works.IN_NAMESPACES)
@@ -356,6 +358,7 @@ def _describe(ctx: RequestContext, path: str, absent: str) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f"{absent} {table_path_of(path)}")
+    # `is_doubled` repeats each key of the data at the top level of the response.
     return Response(mount.describe(ctx.view.version_of(mount)), is_doubled=True)
 
 
@@ -502,6 +505,7 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         raise InvalidRequest(f'"{source}" is a namespace; only mounts can move')
     if old.namespace.seal_ids != new.namespace.seal_ids:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
+    # Former grants could not follow the move, so they are converted first.
     convert_on(ctx, old, old_path)
     if moving := MountTable(old.area(AREA_MOUNTS)).at(old_path):
         check_move(old, moving, new, new_path)  # Its grants must not escape a policy's `deny` at the old path.
@@ -518,6 +522,7 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         KeyTable(new).end_grants(mount.uuid)
     KeyTable(new).bind_grants(new_path, mount.uuid)
     clear_path(new, new_path)
+    # The mount's grants move with it, except those of a namespace that it has left, which end.
     follow_mount(old, new, msgspec.structs.replace(mount, path=new_path))
     # Two events, because a subscriber may be allowed to see only one of the paths.
     emit_mount(old, "auth/move-from" if mount.is_auth else "mount/move-from", mount)
@@ -570,6 +575,9 @@ def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Respon
     index_mount(ctx.view, changed)
     emit_mount(ctx.view, "auth/tune" if mount.is_auth else "mount/tune", changed)
     if changed.engine_key != mount.engine_key:  # kv goes from version 1 to version 2, which is another engine.
+        # The secret at `secret/a` moves to `secret/data/a`. Former grants could not follow, so they are converted first.
+        # Grants do follow, but the rules of policies do not. So `check_versioning` rejects the change if a grant would
+        # escape such a rule. `take_over` then begins to convert the secrets, and `adapt_grants` rewrites the grants' rules.
         convert_on(ctx, ctx.view, mount.path)
         check_versioning(ctx.view, mount)
         context = jobs.context(changed, ctx.view)

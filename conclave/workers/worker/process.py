@@ -95,6 +95,7 @@ class Worker:
         self._control.setblocking(False)
         generation, first = config_sync.receive(self._config_sync)
         directory = first.state_directory
+        # As a guest, this process only reads the main process's LMDB.
         mirror = Mirror(
             mmap.mmap(descriptors.memory, 0, prot=mmap.PROT_READ), lambda: LmdbState(directory, is_guest=True)
         )
@@ -217,7 +218,7 @@ class Worker:
     def _forget_unused(self) -> None:
         pipeline = self._local.pipeline
         pipeline.caches.forget_unused()
-        self._serving.known_writes = ()
+        self._serving.known_writes = ()  # a cache of the routes whose writes this worker relays without planning them
         routes = pipeline.metrics.routes
         # The metrics have room for a limited number of routes, some of which may belong to deleted mounts. Drop the mounts
         # without unreported samples. Cached plans refer to the metrics of their routes, so they must go, too.

@@ -82,6 +82,14 @@ class SnapshotOperations:
     archives: Archives
     unlisted = ("storage/raft/snapshot",)  # The generated pages of the web interface do not offer these paths.
 
+    # The options of the routes below:
+    #
+    #   is_local             the addressed node runs the handler, which itself passes an upload on to the leader
+    #   before_init          names the handler for a node that is not initialised
+    #   ON_UNCHECKED_STATE   it also works while the state is being checked, or is corrupt
+    #   BY_REDIRECT          on an external store, a node without a connection to the leader redirects the client after all
+    #   REJECTING_HEADER     a request whose header names a namespace is rejected
+
     @operation(
         "storage/raft/snapshot",
         read=SaveParameters,
@@ -152,6 +160,8 @@ class SnapshotOperations:
             So the client must have the right to this request after the lost writes, too.
             """
             loss = self.lifecycle.vault.role_gate.loss
+            # `lacks` names the archives with lost writes, and is empty without a loss. `ends_at` is true if the uploaded
+            # state is the very end of one of them.
             if not loss.ends_at(time_ns):
                 for name in loss.lacks:
                     await self.archives.require_lasting_rights(core_context(ctx), name)
@@ -163,6 +173,7 @@ class SnapshotOperations:
                 upload, is_forced=is_forced, is_dry=is_dry, token=ctx.request.token, permit=permit
             )
             warnings = setbacks.warnings(has_differences=has_differences)
+            # `loss.state` is None without a loss, STOPPED for a stopped cluster, and RECOVERED if only its jobs wait.
             if loss.state and not is_dry and not vault.is_sealed:
                 _, restored_time_ns = vault.store.last_swap
                 restored_archives = loss.restored_by(restored_time_ns)

@@ -227,6 +227,7 @@ class Survey:
     def _walks_of_fixed_mount(self, mount: Mount) -> Walks:
         """Return the walks through the core's own records."""
         kinds = self._criteria.kinds
+        # Policies and grants are examined only if no other kind is asked for, as in the check after an upgrade.
         if mount.path == SYSTEM_PATH and kinds == {Kind.INCOMPATIBLE}:
             return {_POLICIES: self._policies, _GRANTS: self._holders}
         if mount.path == TOKEN_PATH and Kind.ROOT_TOKEN in kinds:
@@ -235,7 +236,7 @@ class Survey:
 
     def _stored(self, mount: Mount, stored: Stored, start: str, prefix: str) -> Steps:
         visibility = Visibility(self._acl, mount.path, stored.disclosures, prefix, self._wrap_ttl_seconds)
-        if visibility.is_blind:
+        if visibility.is_blind:  # The token may know none of the names.
             return
         storage = self._view.mount_storage(mount.uuid)
         for name in paths_from(storage, stored.directories, start, prefix, lambda each: not visibility.hides(each)):
@@ -277,6 +278,7 @@ class Survey:
                 yield None
 
     def _wants_check(self, until: Feature | None) -> bool:
+        # A check with `until` is about records that are still valid. It applies only until every member has that feature.
         is_relevant = until is None or self._node.membership.cluster_version() < until.version
         return is_relevant and Kind.INCOMPATIBLE in self._criteria.kinds
 
@@ -303,6 +305,7 @@ class Survey:
         if not self._may(base, Operation.LIST):
             return
         # The stored names are percent-encoded, so the prefix is compared with each policy's own name instead.
+        # `is_wanted` tells which folders to enter: here none.
         for name in paths_from(storage, ("",), start, prefix="", is_wanted=lambda _: False):
             policy = storage.get(name, StoredPolicy) if name else None
             if name and policy and policy.name.startswith(prefix) and self._may_read(base + policy.name):
@@ -437,6 +440,8 @@ class Survey:
             return
         storage = view.area(AREA_TOKENS)
         tokens = Tokens(view)
+        # Some tokens have an index record in "accessor/". The others are stored at the top, and their names give their
+        # accessors (`core/tokens/store.py`). `listed_accessor` is empty for any other record, and for a revoked token.
         for name in paths_from(storage, ("accessor/", ""), start, prefix, is_wanted=lambda _: False):
             if name is None or not (accessor := listed_accessor(storage, name)):
                 yield None
@@ -496,6 +501,8 @@ def _visible_facts(
     access = visibility.access(name)
     if access.with_data is Detail.NOTHING:
         return None
+    # An object's record is in one of the `directories`, but `describe` reads only those in the last. Any other object is
+    # reported without facts.
     record = None if stored.describe is None else storage.get(stored.directories[-1] + name)
     if stored.describe is None or record is None:
         return _NO_FACTS if any(storage.exists(each + name) for each in stored.directories) else None

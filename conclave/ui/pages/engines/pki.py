@@ -305,7 +305,7 @@ async def _issuer_form(ctx: PageContext, *extra: Field, **saved: Any) -> Form:
         saved=saved,
     )
     await form.load(ctx)
-    await external_keys.offer(ctx, form)
+    await external_keys.offer(ctx, form)  # If the form asks for an external key, this adds the choices.
     return form
 
 
@@ -320,6 +320,8 @@ async def _write_root(ctx: PageContext, form: Form, values: dict[str, Any], max_
     seconds = 0
     with suppress(ValueError):  # An invalid lifetime is sent as it is, so that the form shows the API's message.
         seconds = parse_seconds(values.get("ttl", 0))
+    # `external_keys.send` submits any form, and returns None if it is rejected. If the form names an external key, it first
+    # grants that key to the mount.
     notice = "The root certificate is generated."
     if max_seconds is None or seconds <= max_seconds:
         reply = await external_keys.send(ctx, form, values)

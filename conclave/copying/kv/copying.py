@@ -320,7 +320,7 @@ class Transfer:
                     self._touch_target(copied)
                 moving.remove(self._remote, self._source, copied.path, seen)
             except (Changed, Refused) as error:
-                # Other servers than Conclave have no revisions. There, a change is always one of the content, so it is final.
+                # Only Conclave has revisions. On other servers, a change is always one of the content, so it is not retried.
                 if not (attempts_left and seen.revision and _is_concurrent_change(error)):
                     raise
                 now = moving.look(self._remote, self._source, copied.path)

@@ -106,7 +106,7 @@ class Azure(Engine):
     reviewed = (Reviewed(REPORTED_ROLES, risks_of_role),)
     importer = "conclave.engines.azure.importing:AzureImporter"
     calls_outside = True
-    # A restore reports it if the snapshot has another client secret than the live account.
+    # A restore keeps a client secret that was rotated since the snapshot. It reports one that it sets back.
     compared = (COMPARED_ACCOUNT,)
 
     # -- configuration --

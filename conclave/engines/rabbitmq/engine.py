@@ -213,7 +213,8 @@ class RabbitMq(Engine):
     reviewed = (Reviewed("config/connection", _risks_of_connection),)
     # A restore reports it if it sets the administrator's password back.
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/connection", Connection, lambda config: [config.password]),)
-    # A request that has waited for an approval runs only if the connection, or else the role, has not changed meanwhile.
+    # A request that has waited for an approval runs only if its subject has not changed meanwhile. That is the connection for
+    # a write of the connection, and the role for credentials.
     subjects = (
         Subject("config/connection", lambda ctx: ctx.storage.get("config/connection")),
         Subject("creds/{name}", role="roles/"),

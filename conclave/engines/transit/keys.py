@@ -123,8 +123,8 @@ class KeyOperations(Engine):
 
     type = "transit-keys"
 
-    # `keep` stores a key, and schedules its next automatic rotation; `forget` deletes both. `@hints` only affects the web
-    # interface, where people confirm the sentence in `destroys` before the request is sent.
+    # `keep` stores a key, and schedules its next automatic rotation; `forget` deletes both. `@hints` describes a route for
+    # the web interface, where people confirm the sentence in `destroys` before the request is sent.
 
     list_keys = KEYS.lister("List the names of all keys.", at=("keys", "keys/"))
 

@@ -169,7 +169,8 @@ class SignOperations(Engine):
 
     type = "transit-sign"
 
-    # Clients send these requests as updates, but they change no record. With `writes=False`, any node serves them.
+    # Clients send these requests as updates, but they change no record. With `writes=False`, they need the leader only for an
+    # external key.
     @operation("sign/{name}", update=Sign, writes=False)
     @operation("sign/{name}/{algorithm}", update=Sign, writes=False)
     def sign(self, ctx: MountContext, name: str, body: Sign, algorithm: str = "") -> Response | Later:

@@ -52,7 +52,7 @@ def with_restrictions[S: Struct](
 
     kept = {name: value for name, value in binding.items() if name in keepable}
     if changed := sorted(name for name, value in kept.items() if value != getattr(written, name)):
-        # `advise` adds a warning, but unlike `warn` it leaves an empty response its status 204.
+        # `advise` adds a warning. Unlike with `warn`, an empty response keeps the status 204.
         ctx.advise(f"these omitted fields keep their stored values: {', '.join(changed)}")
     result = structs.replace(written, **kept)
 

@@ -60,8 +60,8 @@ def show_cluster(call: Call) -> int:
     is_denied = any(each.title == _DENIED for each in status.reported)
     if is_denied or not settings.token:
         call.warn(f"Warning: the check is incomplete without a token that may read {_PATH}.")
-    # The exit code is 2 for a fault, which includes an invalid token. Otherwise it is 1 if the token may not read `_PATH`.
-    # A missing token gets only the warning above, so the code can then be 0 although the cluster is faulty.
+    # The exit code is 2 for a fault. An invalid token is one, except on a secondary. Otherwise the code is 1 if the token is
+    # rejected at `_PATH`. A missing token is only a notice, so the code can then be 0 although the cluster is faulty.
     if verdict["faults"]:
         return EXIT_SERVER
     return EXIT_LOCAL if is_denied else EXIT_OK

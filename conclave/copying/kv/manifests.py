@@ -141,7 +141,8 @@ class Manifests:
         if not isinstance(node.value, dict):
             return ""
         kind = self._field(node, "kind")
-        # A missing or unusable kind is an error only if the mapping may hold secrets. Any other such mapping is ignored.
+        # A missing kind becomes `default`. A mapping that still has no usable kind is an error if it may hold secrets.
+        # Otherwise it is ignored.
         may_have_data = not node.value.keys().isdisjoint((*_DATA_KEYS, "items"))
         if kind.problem and not may_have_data:
             return ""

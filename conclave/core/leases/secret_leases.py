@@ -335,7 +335,7 @@ def _detach_from_token(view: StateView, record: LeaseRecord) -> None:
 
 
 def _held(view: StateView, record: LeaseRecord) -> Records:
-    # `view` has the lease's namespace. The token's is the same or an ancestor; the root namespace, without an id, has none.
+    # `view` has the lease's namespace. The token's is the same or an ancestor, so the root namespace needs no lookup.
     token_view = view.above(namespace_id_in(record.token)) if view.namespace.id else view
     return token_view.area(AREA_HELD)
 

@@ -107,7 +107,6 @@ def _address(*words: str) -> str:
 
 
 def _plugin(name: str, *arguments: str) -> str:
-    # The arguments are stripped, and empty ones are left out.
     command = [name, *filter(None, map(str.strip, arguments))]
     try:
         done = subprocess.run(  # noqa: S603  (named by the operator's own template)

@@ -120,7 +120,7 @@ class Membership:
             raise InvalidRequest(f"many can log in with {grantee.role.path}; name one of them, or grant access to it")
         entity_id = entity_id_of(person, self._ctx)
         group_ids = reader.identities.direct_group_ids(entity_id) if entity_id else []
-        # Before the first login, a person has no entity. `creation` then has the write for it, which must come first.
+        # Before the first login, a person may have no entity. `creation` then has the write for it, which must come first.
         writes: list[Planned] = [*grantee.creation(self._ctx), partial(self._write_entity, person)]
         return _Member(person.name, await holders_of(reader, person), group_ids, writes)
 

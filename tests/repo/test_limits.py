@@ -29,6 +29,7 @@ from conclave.core.routing import namespaces
 from conclave.core.search.indexes import INDEX_BYTES_MAX
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens.operation_tokens import OPERATION_TOKENS_MAX
+from conclave.core.tokens.store import ANCESTORS_MAX
 from conclave.crypto import primitives
 from conclave.engines.gcp import bindings as gcp_bindings
 from conclave.engines.identity import groups
@@ -119,6 +120,7 @@ FIGURES: dict[str, list[float]] = {
     "policy": [language.RULES_MAX, language.POLICY_BYTES_MAX],
     "all policies of a token": [policy_store.TOKEN_RULES_MAX, policy_store.RULE_CHARACTERS],
     "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],
+    "ancestors of a new token": [ANCESTORS_MAX],
     "[questions about people](access.md#questions-about-people)": [HOLDERS_MAX],
     "Go template: account names, LDIF, LDAP filters": [SERVER_BUDGET.steps, SERVER_BUDGET.value_characters],
     "YAML or JSON in a field": [yaml_text.TEXT_CHARACTERS_MAX],

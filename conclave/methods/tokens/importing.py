@@ -27,7 +27,7 @@ from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys, token_id_in
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged
-from conclave.core.tokens.store import ANCESTORS_MAX, TEXT_CHARACTERS, TokenRecord, Tokens, name_of
+from conclave.core.tokens.store import CHAIN_TOKENS_MAX, TEXT_CHARACTERS, TokenRecord, Tokens, name_of
 from conclave.importing.context import Import, MountImport, core_import
 from conclave.importing.tokens import TOKENS, StoredLease, StoredToken, Terms, decode_token, lease_of, stored_name
 from conclave.methods.tokens.method import DROP_KEYS_TASK, ROLES
@@ -231,7 +231,7 @@ class _ServiceTokens:
     def _ancestors(self, token: StoredToken) -> Iterator[_Parent]:
         """Yield the parent, its parent, and so on."""
         parent_id = token.parent
-        for _ in range(ANCESTORS_MAX):
+        for _ in range(CHAIN_TOKENS_MAX):
             parent = self._parent(parent_id) if parent_id else None
             if parent is None:
                 return
@@ -239,7 +239,7 @@ class _ServiceTokens:
                 raise Unsupported("its parent is left out", _REPLACE)
             yield parent
             parent_id = parent.parent_id
-        raise Unsupported(f"it has {ANCESTORS_MAX} ancestors or more", _REPLACE)
+        raise Unsupported(f"it has {CHAIN_TOKENS_MAX} ancestors or more", _REPLACE)
 
     def _login(self, token: StoredToken, terms: Terms) -> ImportedLogin | None:
         """Return what the token's auth method needs for a renewal; None if it cannot renew the token."""

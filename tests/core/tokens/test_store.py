@@ -120,11 +120,11 @@ def test_a_token_dies_with_any_of_its_ancestors(tokens: Tokens) -> None:
 
 def test_a_chain_of_parents_is_bounded(tokens: Tokens) -> None:
     _, record = make(tokens)
-    for _ in range(ANCESTORS_MAX - 2):
+    for _ in range(ANCESTORS_MAX):
         _, record = make(tokens, parent=record.name)
     assert tokens.is_valid(record)
 
-    with pytest.raises(InvalidRequest, match="ancestors"):
+    with pytest.raises(InvalidRequest, match="at most 126 ancestors"):
         make(tokens, parent=record.name)
 
 

@@ -17,6 +17,7 @@ route that every token may use.
 
 import re
 from collections.abc import Callable, Sequence
+from functools import reduce
 from typing import Any, Final
 
 import msgspec
@@ -26,7 +27,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.compiling import current_path
 from conclave.core.policy.control_groups import ControlGroup
 from conclave.core.policy.covering import Covering
-from conclave.core.policy.permissions import Permissions
+from conclave.core.policy.permissions import NOTHING, Permissions, merged, permissions_of
 from conclave.core.policy.rule_index import is_pattern
 from conclave.core.policy.rules import Policy, Rule, Scalar
 from conclave.core.policy.targets import Target
@@ -131,7 +132,7 @@ def _denial(acl: Acl, query: Query) -> Explanation:
     if guard is None:
         deciding, losers = _ranked_rules(acl, query, refusing=None)
         reason = _why_denied(query, target.path, deciding, acl.rule_for(target, query.operation))
-        suggestion = _suggested_policy(query, acl, [rule for _, rule in deciding])
+        suggestion = _suggested_policy(query, acl, deciding)
     else:
         other, refusing = guard
         deciding, losers = _ranked_rules(acl, query, refusing)
@@ -388,22 +389,25 @@ def _needed(query: Query) -> list[str]:
 # -- what would grant access --
 
 
-def _suggested_policy(query: Query, acl: Acl, deciding: list[Rule]) -> str:
+def _suggested_policy(query: Query, acl: Acl, deciding: _Rules) -> str:
     """Return rules for exactly this path that allow the request and leave every other right as it is; "" if none can."""
     target = query.target.of(query.operation)
     path = target.path
     if not _can_be_written(path) or _would_override(acl, query):
         return ""
     is_exact = any(each.path == path for each in acl.covering(target)[:1])
-    is_denied = any("deny" in rule.capabilities for rule in deciding)
+    is_denied = any("deny" in rule.capabilities for _, rule in deciding)
     if is_denied and is_exact:  # Rules for one path are merged, and the denial wins.
         return ""
     # The new rule hides a deciding pattern, so it must repeat that pattern's capabilities and conditions. A denial is not
     # repeated. Nor is a rule for exactly this path, because the new rule merges with it.
     kept = [] if is_denied or is_exact else deciding
-    capabilities = set(_needed(query)).union(*(rule.capabilities for rule in kept))
-    rules = [_merged(path, capabilities, kept)]
-    rules += _keeping_listings(query, acl, rules[0])
+    new = _merged(path, _needed(query), kept)
+    listings = _keeping_listings(query, acl, new)
+    # The new rules never expire, so they would make a temporary right permanent.
+    if _has_expiry(kept) or (listings and _has_expiry(_deciding_listings(query, acl))):
+        return ""
+    rules = [new, *listings]
     is_enough = _is_allowed(_compiled(query, [Policy("grant", tuple(rules))]), query)
     return "\n".join(map(_text, rules)) if is_enough else ""
 
@@ -443,14 +447,28 @@ def _at_directory(acl: Acl, path: str) -> frozenset[str]:
     return _AT_DIRECTORIES.intersection(acl.capabilities(path + "/"))
 
 
-def _merged(path: str, capabilities: set[str], kept: list[Rule]) -> Rule:
-    # The new rule takes the conditions on parameters and wrapping from the first kept rule that has any. It has the event
-    # types of all kept rules, and never expires.
-    conditions = [rule for rule in kept if not rule.is_plain]
-    event_types = frozenset(each for rule in kept for each in rule.event_types)
-    merged = conditions[0] if conditions else Rule(path, frozenset())
-    return msgspec.structs.replace(
-        merged, path=path, capabilities=frozenset(capabilities), expires_ns=0, event_types=event_types
+def _deciding_listings(query: Query, acl: Acl) -> _Rules:
+    """Return the rules that decide about a listing of the request's path."""
+    deciding, _ = _ranked_rules(acl, msgspec.structs.replace(query, operation=Operation.LIST), refusing=None)
+    return deciding
+
+
+def _has_expiry(rules: _Rules) -> bool:
+    return any(policy.expires_ns or rule.expires_ns for policy, rule in rules)
+
+
+def _merged(path: str, needed: list[str], kept: _Rules) -> Rule:
+    """Return one rule with the needed capabilities and all that the kept rules say, merged as in the ACL."""
+    permissions = reduce(merged, (permissions_of(rule) for _, rule in kept), NOTHING)
+    return Rule(
+        path,
+        permissions.capabilities.union(needed),
+        allowed_parameters=permissions.allowed,
+        denied_parameters=permissions.denied,
+        required_parameters=tuple(sorted(permissions.required)),
+        min_wrapping_ttl_seconds=permissions.min_wrapping_ttl_seconds,
+        max_wrapping_ttl_seconds=permissions.max_wrapping_ttl_seconds,
+        event_types=permissions.event_types,
     )
 
 

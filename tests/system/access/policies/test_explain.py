@@ -112,3 +112,40 @@ def test_a_proposed_rule_keeps_the_events_of_the_rule_that_it_outranks() -> None
 
     assert acl.check("secret/data/app", Operation.READ, parameters=dict)
     assert acl.may_subscribe("secret/data/app", "kv-v2/data-write")
+
+
+@pytest.mark.parametrize(("parameter", "is_allowed"), [("a", False), ("b", False), ("c", True)])
+def test_a_proposed_rule_keeps_the_conditions_of_all_rules_that_it_outranks(parameter: str, is_allowed: bool) -> None:
+    text = 'path "kv/*" { capabilities = ["update"] denied_parameters = { "NAME" = [] } }'
+    policies = [parse_policy(name, text.replace("NAME", name)) for name in ("a", "b")]
+
+    proposed = explain(Query(policies, Target("kv/x"), Operation.READ)).grant
+    acl = Acl.compile([*policies, parse_policy("grant", proposed)])
+
+    assert acl.check("kv/x", Operation.READ, parameters=dict)
+    assert bool(acl.check("kv/x", Operation.UPDATE, parameters=lambda: {parameter: 1})) == is_allowed
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'path "secret/*" { capabilities = ["update"] expiration = "2100-01-01T00:00:00Z" }',
+        'path "secret/*" { capabilities = ["update"] expiration = 0 }',
+        'path "secret/data/app/*" { capabilities = ["list"] expiration = "2100-01-01T00:00:00Z" }',
+    ],
+)
+def test_no_rule_is_proposed_that_would_outlast_the_rule_that_it_repeats(text: str) -> None:
+    assert asked(text).grant == ""
+
+
+def test_no_rule_is_proposed_that_would_outlast_the_policy_that_it_repeats() -> None:
+    policy = structs.replace(parse_policy("p", 'path "kv/*" { capabilities = ["update"] }'), expires_ns=10)
+
+    assert explain(Query([policy], Target("kv/x"), Operation.READ)).grant == ""
+
+
+@pytest.mark.parametrize("path", ["secret/data/app", "other/*"])
+def test_an_expiring_rule_that_is_not_repeated_does_not_prevent_a_proposal(path: str) -> None:
+    text = f'path "{path}" {{ capabilities = ["update"] expiration = "2100-01-01T00:00:00Z" }}'
+
+    assert asked(text).grant == 'path "secret/data/app" {\n  capabilities = ["read"]\n}'

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from conclave.cli.commands import kv_edit
 from conclave.cli.run.platforms import native
+from conclave.client.errors import CommandError
 from conclave.formats.documents.json_text import Literal, compact_json
 from tests.cli.test_kv_trees import kv
 
@@ -249,3 +250,15 @@ def test_yes_does_not_repeat_an_editor_that_writes_no_json(kv, edit, drafts):
     run = edit(stored(kv, {"k": 0}), lambda _: "{", flags=["-yes"])
 
     assert (run.code, kept(drafts)) == (1, ["{"])
+
+
+def test_the_printed_command_stores_the_kept_text_over_the_merged_version(kv, shell, edit):
+    path = stored(kv, {"k": 0})
+
+    def fail(_):
+        raise CommandError("The editor exited with 1.")
+
+    run = edit(path, lambda _: (kv.put(path, {"k": 0, "theirs": 2}), '{"k": 1}')[1], fail, flags=["-yes"])
+    words = shlex.split(run.err.partition("  conclave ")[2].splitlines()[0])
+
+    assert (shell(*words).code, shell(*words).code, kv.get(path)) == (0, 2, {"k": 1, "theirs": 2})

@@ -18,6 +18,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -46,6 +47,14 @@ class _Version(NamedTuple):
 
     data: dict[str, Any]
     number: int
+
+
+@dataclass
+class _Draft:
+    """The file in the editor, and its base, which a merge replaces."""
+
+    file: Path
+    base: _Version
 
 
 class _Conflict(ServerError):
@@ -79,17 +88,17 @@ def edit(call: Call) -> int:
     with (
         # A signal becomes `SystemExit`, so that `_draft` can clean up. Shells report a signal as 128 plus its number.
         handling(_ENDING_SIGNALS, lambda number: sys.exit(128 + number)),
-        _draft(call, place, base) as file,
+        _draft(call, place, base) as draft,
     ):
         is_first = True
         while True:
-            _run_editor(call, editor, file)
+            _run_editor(call, editor, draft.file)
             try:
-                data = _typed(file)
-                if data is None or compact_json(data) == compact_json(base.data):
+                data = _typed(draft.file)
+                if data is None or compact_json(data) == compact_json(draft.base.data):
                     call.warn("Nothing was changed.")
                     return EXIT_OK
-                written = _write(call, place, base, data)
+                written = _write(call, place, draft.base, data)
                 break
             except CommandError as error:
                 is_first_conflict = is_first and isinstance(error, _Conflict)
@@ -98,7 +107,7 @@ def edit(call: Call) -> int:
                 is_first = False
                 _ask_to_edit_again(call, error)
                 if isinstance(error, _Conflict):
-                    base = _merge(call, file, base, _read(call, place))
+                    draft.base = _merge(call, draft.file, draft.base, _read(call, place))
     return show_version(call, written, place)
 
 
@@ -163,22 +172,22 @@ def _ask_to_edit_again(call: Call, error: CommandError) -> None:
 
 
 @contextmanager
-def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
+def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[_Draft]:
     """Yield a private file with a secret; in memory, if the system has a place for that and TMPDIR names no other."""
     places = (call.environment.get("TMPDIR"), call.environment.get("XDG_RUNTIME_DIR"), *native.MEMORY_DIRECTORIES)
     parent = next((each for each in places if each and os.access(each, os.W_OK)), None)
     file = Path(tempfile.mkdtemp(prefix="conclave-edit-", dir=parent)) / "secret.json"
-    content = _document(base.data)
+    draft = _Draft(file, base)
     is_kept = False
     try:
         file.touch(0o600)
-        file.write_bytes(content)
-        yield file
+        file.write_bytes(_document(base.data))
+        yield draft
     except BaseException:
-        is_kept = file.is_file() and file.read_bytes() not in (content, b"")
+        is_kept = file.is_file() and file.read_bytes() not in (_document(draft.base.data), b"")
         if is_kept:
             file.chmod(0o600)  # the editor may have replaced it
-            cas = f" -cas={base.number}" if place.is_versioned else ""
+            cas = f" -cas={draft.base.number}" if place.is_versioned else ""
             arguments = native.shell_line([*_destination_flags(call), f"{place.mount}/{place.key}", f"@{file}"])
             call.warn(
                 f"Your text is kept in {file}\nRemove its directory when you are done. This replaces the secret with it:\n"

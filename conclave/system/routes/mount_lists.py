@@ -89,7 +89,7 @@ class MountListOperations:
                 if acl is not None and acl.reaches(mount.path):
                     shown[mount.table_path] = described_for_clients(ctx, mount)
                 elif mount.is_public:
-                    public = {"description": mount.description, "options": mount.options, "type": mount.type}
+                    public = {"description": mount.description, "options": mount.shown_options, "type": mount.type}
                     shown[mount.table_path] = public
                 if 0 < body.limit <= len(shown):
                     return

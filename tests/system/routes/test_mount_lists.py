@@ -1,7 +1,9 @@
 """Pages and selections of the lists of mounts."""
 
 import pytest
+from msgspec.structs import replace
 
+from conclave.core.routing.mounts import new_mount
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import auth_of, client
 from tests.support.fakes import data_of, on_loop, started_vault
@@ -96,3 +98,17 @@ async def test_a_page_costs_the_same_among_more_mounts():
             lines.append([work.lines for work in works])
 
         assert [(few, many) for few, many in zip(*lines, strict=True) if many > 1.1 * few] == []
+
+
+@pytest.mark.parametrize(("is_versioned", "version"), [(True, "2"), (False, "1")])
+def test_a_public_generic_mount_is_listed_with_the_version_in_effect(monkeypatch, is_versioned, version):
+    # Earlier releases stored the option, but not `is_versioned`.
+    def as_stored(*arguments, **options):
+        return replace(new_mount(*arguments, **options), is_versioned=is_versioned)
+
+    monkeypatch.setattr("conclave.system.routes.mounts.new_mount", as_stored)
+    with client() as vault:
+        config = {"listing_visibility": "unauth"}
+        vault.write("sys/mounts/old", {"type": "generic", "options": {"version": "2"}, "config": config})
+
+        assert vault.data(VISIBLE, token="")["secret"]["old/"]["options"] == {"version": version}

@@ -261,3 +261,14 @@ def test_a_new_mount_at_the_path_of_a_moved_one_proves_nothing(vault, dave):
     vault.write("old/a", {"password": "second"})
 
     assert left(vault) == {"old/a": "not checked"}
+
+
+@pytest.mark.parametrize(("mount", "name"), [("old", "config"), ("old", "metadata/x"), ("team/rotate", "db")])
+def test_a_secret_of_a_removed_mount_stays_whatever_its_name(vault, dave, mount, name):
+    vault.mount("kv", mount)
+    vault.write(f"{mount}/{name}", {"password": "pw"})
+    dave.read(f"{mount}/{name}")
+    vault.delete(f"sys/mounts/{mount}")
+
+    assert left(vault) == {f"{mount}/{name}": "not checked"}
+    assert left(vault, replaced=[f"{mount}/{name}"]) == {}

@@ -174,11 +174,8 @@ def without_mount(row: Row) -> Left | None:
     """Return what may remain of a request whose mount has since been moved or removed; None if it gave nothing lasting."""
     # The row does not say where the mount's path ended, so the path within the mount may start after any slash.
     paths = [row.path[slash.end() :] for slash in re.finditer("/", row.path)]
-    engine = row.mount_type
-    # The type "kv" does not tell the engine's version. So the pattern of kv-v2 is applied to both, and only to `paths[0]`,
-    # which is the path within the mount if the mount's path has one segment.
-    is_without_values = bool(paths) and _WITHOUT_VALUES.match(paths[0]) is not None
-    is_secret = engine in ("kv", "generic") and not is_without_values
+    # The type does not tell kv's version, and in version 1, "config" or "metadata/db" is a secret. So every path counts.
+    is_secret = row.mount_type in ("kv", "generic")
     if not is_secret and not _may_be_credential(row, paths):
         return None
     kind = "secret" if is_secret else "credential"

@@ -105,7 +105,8 @@ class Branch:
         for segment, start, span in self._span.split(rules.paths):
             name = segment
             end = span.end if span else start + 1
-            # `offset` is the index at which this segment starts in each path. So this finds a `+` here or further on.
+            # `offset` is the index at which this segment starts in each path. So this finds a rule that grants something,
+            # and has a `+` for a folder here or further on.
             if span and max(rules.wildcards[start:end]) >= self._span.offset:
                 level.toward_wildcard.add(name)
             if rules.has_wildcards and name == "+":

@@ -47,7 +47,7 @@ class Settings(Struct, frozen=True):
         details: the plugin's fields, as they were written.
         username: of the engine's account.
         passwords: of that account; the first that opens the database counts.
-        opened: is raised to reconnect.
+        opened: a counter. Raising it makes the engine open its connections again.
         is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
         is_new: whether it is being written. Stored connections keep working with parameters that a write rejects.
         is_static: whether the login is that of a static role, which only `verify` uses.
@@ -181,7 +181,7 @@ class Plugin(ABC):
     def unfilled(cls, purpose: Purpose, statements: Sequence[str]) -> str:
         """Return the name of a placeholder that is known to have no value; empty if there is none."""
         # A plugin without `has_standard_placeholders` may fill further ones itself, so an unknown name is accepted there.
-        # `CREATION` has all the standard names. One of these must always fit the purpose: a renewal has no {{password}}.
+        # `CREATION` has all the standard names. Such a name must fit the purpose in any case: a renewal has no {{password}}.
         for name in placeholders_in(statements, cls.syntax):
             may_be_own = (
                 not cls.has_standard_placeholders and name.isidentifier() and name not in Purpose.CREATION.value

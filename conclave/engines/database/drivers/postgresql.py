@@ -349,7 +349,7 @@ class PostgreSql(Plugin):
 
     async def _as_sent(self, password: str, statements: Sequence[str]) -> str:
         """Return the value for `{{password}}`: the password's SCRAM verifier, or the password itself."""
-        # Unless the operator has chosen SCRAM, statements that may need the password as text are rejected.
+        # If SCRAM is only the default, statements that may need the password as text are rejected.
         if self._is_scram_by_default:
             await scanned(statements, lambda: check_takes_verifier(statements))
         return scram_verifier(password) if self._is_scram else password

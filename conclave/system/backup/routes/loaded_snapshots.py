@@ -58,7 +58,8 @@ class LoadedSnapshotOperations:
     unlisted = ("storage/raft/snapshot",)
 
     # With `is_local`, the core does not forward this request. `upload_to_leader` does: it runs `load` on the leader, and
-    # passes the upload on from any other node. `BY_REDIRECT` lets a node without a quorum redirect the client.
+    # passes the upload on from any other node. With `BY_REDIRECT`, a node on an external store redirects the client if it
+    # has no connection to the leader.
     #
     # `REJECTING_HEADER`, on all routes here, rejects a request whose header names a namespace.
     @operation(

@@ -234,7 +234,7 @@ class ExternalNode(ClusterNode):
         before = self.health.message(Check.LEADER_CONNECTION)
         address = self.redirect_address
         # A finding is a known cause, which the check reports at once. Without one, it reports a missing connection only
-        # after `CUT_OFF_SILENCES` periods.
+        # after `CUT_OFF_SILENCES` times `silence_seconds`.
         finding = ""
         if address and self._redirects.has_had_time_to_connect(now):
             finding = REDIRECTS
@@ -253,7 +253,7 @@ class ExternalNode(ClusterNode):
 
     def _consider_handing_over(self) -> None:
         # A node's *rank* says how fit it is to lead; a lower rank is *fitter* (`succession.py`). A handover is due if the
-        # leader has a fault or is sealed, and has waited for the pause between attempts.
+        # leader has a fault, or may be sealed. With a fault, `is_due` also spaces the attempts.
         own = rank_of(self._announcer.current)
         now = self._runtime.clock()
         is_due = self.node_state is NodeState.LEADER and self._hand_over.is_due(own, self.term, now)

@@ -667,7 +667,8 @@ class Driver:
         #   LEADER     FOLLOWER   `may_lead` is false, or the term has changed
         #   FOLLOWER   LEADER     `may_lead` is true, the whole log is applied, and its last entry is of this term
         #
-        # Both can happen in one call. REMOVED is final.
+        # The second also waits until the cluster's version is at least `PROTOCOL_MIN`. Both can happen in one call. REMOVED
+        # is final.
         raft = self._raft
         may_lead = raft.role is Role.LEADER and raft.transferee == NO_NODE and not self.fault and not self.is_halted
         if self.node_state is NodeState.REMOVED:

@@ -274,7 +274,8 @@ class Standing:
             # So it is applied now, to end the cut-off and the grace, before this read uses it up.
             self.resumed(now, check_count)
         self.is_resumed = False
-        # `_end_doubt` makes this read count, which also ends a cut-off, and a grace whose time is over. The cases:
+        # `_end_doubt` makes this read count, unless a newer check has begun. That also ends a cut-off, and a grace whose
+        # time is over. The cases:
         #
         #   the primary                                                   this read counts
         #   is cut off                                                    after `GRACE_SECONDS` of successful reads

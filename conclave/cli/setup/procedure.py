@@ -75,7 +75,7 @@ def _has_cluster(node: Node) -> bool:
     try:  # The newest data may be only in the log, so start the server, and ask it.
         node.start()
     except ServerError:
-        # After EMPTY, the node is known to have had a cluster, so its data must not be treated as unused.
+        # In a later stage than EMPTY, the node is known to have had a cluster, so its data must not be treated as unused.
         if node.progress.stage is not Stage.EMPTY:
             raise
         return False

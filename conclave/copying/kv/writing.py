@@ -182,6 +182,8 @@ class Writer:
         # no secret, or only the first versions    BEGINNING   the missing versions are appended
         # anything else, and `Existing.REPLACE`    DIFFERENT   it is removed, and all versions are written
         # anything else                            DIFFERENT   it keeps its versions; see `_write_over_other_history`
+        #
+        # A secret with only the first versions must also have the same metadata, or the mark of an interrupted import.
         relation = comparison.relation(secret, found, time.time(), self.is_same)
         if relation is Relation.SAME:
             outcome.result = "unchanged"

@@ -229,7 +229,7 @@ class Leases:
         before = self._counted_by(lease) if self._delete_row(lease) else None
         after = self._counted_by(renewed)
         self._store_with_row(renewed)
-        # The two differ if the lease had no row, or if its row has crossed the cursor of `count_step`. Usually they are
+        # The two can differ if the lease had no row, or if its row has crossed the cursor of `count_step`. Usually they are
         # equal. Then no count is written, so prepared renewals do not conflict.
         if before != after:
             self._count(before, -1)

@@ -139,7 +139,7 @@ def check_serves(view: StateView, request: Request, places: Places) -> None:
         check_open(view)
         return
     works = places.of(request.path, request.operation)
-    # Unlike the other flags, this one is looked up by the path alone, whatever the operation is.
+    # Unlike the other flags here, this one is looked up by the path alone, whatever the operation is.
     despite_lock = request.path.rstrip("/") in places.paths(Works.IN_LOCKED_NAMESPACES)
     check_open(
         view,

@@ -49,8 +49,8 @@ class WriteMethod(Struct):
     """The stored settings of a TOTP method, as fields of a request."""
 
     # `updated` treats a field at its default here ("", 0 or None) as not sent. The defaults in the descriptions are those
-    # of `Method`. `reset_by` and `read_as` concern only forms: the value that they send for an emptied input, and the
-    # field's name in a read.
+    # of `Method`. `reset_by` gives the value that a form sends for an emptied input. `read_as` gives the field's name in a
+    # read.
     name: Annotated[
         Name, Meta(description="A unique name, which logins may use instead of the id."), read_as("name")
     ] = field(default="", name="method_name")

@@ -130,7 +130,7 @@ def _is_of_grant(reader: Reader, name: str) -> bool:
     """Tell whether a name is, or was, that of a grant without any written rules."""
     if not GRANT_POLICY.fullmatch(name):
         return False
-    # A grant is a record of its own, so `stored` is None for it, also after its deletion. Release 0.6.0 has stored grants as
+    # A grant is a record of its own, so `stored` is None for it, also after its deletion. Release 0.6.0 stored grants as
     # policies. If such a policy has written rules, the response lists it among the policies.
     stored = PolicyStore.of(reader.view, with_expired=True).load(name)
     return stored is None or (stored.grant is not None and not stored.rules)

@@ -394,7 +394,7 @@ class Archiver:
             until_ns = self.buffer.inherited_ns if lacks and not standing.has_served else 0
             loss = structs.replace(loss, served_until_ns=until_ns)
         # `is_resumed` is the operator's declaration that no secondary was promoted. Here it can only end: `standing` drops
-        # it after a read of the archive, or a new doubt.
+        # it after a read of the archive, or when a check raises a doubt.
         loss = structs.replace(loss, lacks=lacks, is_resumed=loss.is_resumed and standing.is_resumed)
         if restored := self._restored():
             return loss.without(*restored)

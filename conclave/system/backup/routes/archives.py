@@ -11,7 +11,7 @@ A write has two parts. `prepare` tries the bucket or directory, which takes time
 another request has changed them meanwhile.
 
 A *stop* is the state of a cluster that has gone back in time, so that its archive has writes that it lacks
-(`core/state/loss.py`). During a stop, `require_no_stop` rejects the request.
+(`core/state/loss.py`). During a stop, `require_no_stop` rejects most changes of the settings.
 """
 
 from collections.abc import Callable, Mapping

@@ -329,7 +329,7 @@ class Sender:
         if not self._ahead:
             return 0
         cursor, event = self._ahead[0]
-        # Each writer has an ACL, and so do the webhook's own policies, if any. Unless all permit the event, it is passed.
+        # Each writer has an ACL, and so do the webhook's own policies, if any. The event is sent only if all permit it.
         acls = acls_of(settings.webhook, view)
         target = target_of(view, event)
         if not all(acl.may_subscribe(target, event.type) for acl in acls):

@@ -169,7 +169,11 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
     for name in _LISTS:
         if len(getattr(sent, name) or ()) > ENTRIES_MAX:
             raise InvalidRequest(f"'{name}' has at most {ENTRIES_MAX} entries")
-    _check_size(bound_values(sent.bound_claims or {}), are_globs=sent.bound_claims_type == GLOB)
+    are_globs = sent.bound_claims_type == GLOB
+    new_claims = sent.bound_claims
+    if new_claims is None and are_globs and before.bound_claims_type != GLOB:
+        new_claims = before.bound_claims  # The stored values become patterns.
+    _check_size(bound_values(new_claims or {}), are_globs=are_globs)
     after = Role(
         type=sent.role_type or BROWSER,
         user_claim=_either(sent.user_claim, before.user_claim),

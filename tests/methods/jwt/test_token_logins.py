@@ -469,6 +469,12 @@ def test_bound_values_have_limits(world: World) -> None:
     assert "at most 1024" in rejection(world.role(bound_claims_type="glob", bound_claims={"a": "*" * 1025}))
 
 
+def test_stored_values_that_become_patterns_have_the_limit_of_patterns(world: World) -> None:
+    world.role(bound_claims={"a": "*" * 1025})
+
+    assert "at most 1024" in rejection(world.role(bound_claims_type="glob"))
+
+
 def test_a_renewal_needs_all_policies_of_the_token_in_the_role(world: World) -> None:
     world.role(token_policies="a,b")
     token = auth_of(world.login()).client_token

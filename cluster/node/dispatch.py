@@ -153,7 +153,8 @@ class Links(Receiver):
         back = self._back.get(peer) if channel is Channel.CONTROL else None
         if back is not None and back(frame):
             return True
-        # A dropped bulk frame also gets here. The peer's next Raft message sets `_back` again (`frame_received`).
+        # A dropped bulk frame also gets here. The peer's next Raft message sets `_back` again, if this node has no
+        # control connection to it (`frame_received`).
         self._back.pop(peer, None)
         return False
 

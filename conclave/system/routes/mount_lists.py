@@ -60,7 +60,7 @@ class VisibleMounts(Page):
 class MountListOperations:
     """The lists of mounts."""
 
-    # The web interface does not offer the paths that start like these (`Engine.unlisted`).
+    # The web interface generates no pages for the paths that start like these (`Engine.unlisted`).
     unlisted = ("auth", "internal/", "mounts")
 
     @operation("mounts", read=Page, works=Works.IN_NAMESPACES)

@@ -85,8 +85,8 @@ def late_orders_are_not_thought_of() -> AbstractContextManager[None]:
 def a_failure_is_taken_for_the_end() -> AbstractContextManager[None]:
     """A revocation that fails is not tried again."""
 
-    async def resigned(self: Any, job: Job, scope: Scope, error: str, unreachable: Any = None) -> str:
-        del unreachable
+    async def resigned(self: Any, job: Job, scope: Scope, error: str, queue_to_pause: Any = None) -> str:
+        del queue_to_pause
         with suppress(ClusterError):
             self._conclude(job, view := self._node.writing(scope))
             await self._commit(scope, view)

@@ -116,10 +116,10 @@ async def test_other_requests_run_between_the_folders_of_a_deep_source(
 ) -> None:
     steps, known_folder = [0], Visibility._known_folder
 
-    def counted(*arguments):
+    def counted(*arguments, **named):
         steps[-1] += 1
         asyncio.get_running_loop().call_soon(steps.append, 0)
-        return known_folder(*arguments)
+        return known_folder(*arguments, **named)
 
     async with started_vault() as fake:
         await put(fake, "old", f"secret/data/{'a/' * 40}x")

@@ -137,7 +137,8 @@ class Components(Observer):
         self.receiver = SnapshotReceiver(state, self._request_chunk, run_in_thread)
         source = random.Random(runtime.random_bytes(16))
         # Both values are announced. A new session tells the peers that this node has restarted. If its log then began with
-        # fewer entries than it had applied before, they know that it runs on an older copy of its disk (`roster.py`).
+        # fewer entries than it had applied before, they know that it runs on an older copy of its disk
+        # (`membership/roster.py`).
         self._session = source.randrange(1, 2**63)
         self._began_with_index = log.last_index
         self.rpcs = Rpcs(

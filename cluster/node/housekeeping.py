@@ -207,7 +207,8 @@ class Housekeeping:
         if self._is_compacting:
             return
         # `retained` and `cap` are the indexes at which the newest `TRAILING_BYTES` and `HARD_CAP_BYTES` of the log begin.
-        # `pinned` is the index of a snapshot in transfer. `compaction.py` says what the log keeps for each of them.
+        # `pinned` is the index of a snapshot in transfer. `replication/compaction.py` says what the log keeps for each of
+        # them.
         facts = LogFacts(
             first=self._log.first_index,
             last=self._log.last_index,

@@ -1,6 +1,6 @@
 """Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage.
 
-An external store has its own class (`external_storage.py`). Every other storage runs Raft, on disk or in memory. If it
+An external store has its own class (`external_storage/`). Every other storage runs Raft, on disk or in memory. If it
 `takes_joins` and `has_peers`, other nodes can join it. Otherwise, the node is alone.
 
 A damaged state is *marked*: a file beside it has the description of the damage. A server starts with a marked state, so that

@@ -49,7 +49,7 @@ class Access(NamedTuple):
 _NO_ACCESS: Final = Access(Detail.NOTHING, Detail.NOTHING)
 
 
-# The zones come from `rule_tree.py`, where a `Branch` holds the rules that go on below one folder. It has:
+# The zones come from `policy/rule_tree.py`, where a `Branch` holds the rules that go on below one folder. It has:
 #
 # * `bounds`: the sorted paths, relative to the folder, at which a new zone starts;
 # * `granted`: the names in the folder that granting rules spell out, such as "db" for `db` or `db*`;

@@ -94,9 +94,9 @@ class Loss(Struct, array_like=True, frozen=True):
 
     def may_be_continued_by(self, time_ns: int, restored_ns: int) -> bool:
         """Tell whether a backup's time follows every write of this cluster, whose last restore was at `restored_ns`."""
-        # A restore's report asks this to tell whether the backup continues the live state (`setbacks/survey.py` in
-        # `system/backup/`). The backup must be later than the last accepted write, whose time must be known. It must also be
-        # the latest end of an archive, or lie between the last restore and that end.
+        # A restore's report asks this to tell whether the backup continues the live state
+        # (`system/backup/setbacks/survey.py`). The backup must be later than the last accepted write, whose time must be
+        # known. It must also be the latest end of an archive, or lie between the last restore and that end.
         end_ns = max((lack.time_ns for lack in self.lacks.values()), default=0)
         is_after_last_write = self.state is State.STOPPED and 0 < self.served_until_ns < time_ns
         is_end_of_archive = time_ns == end_ns

@@ -68,7 +68,8 @@ def _with_routes(query: Query, asked: Object) -> Query:
     if location.mount is None:
         return query
     query = replace(query, mounts={location.mount.accessor: view.namespace.path + location.mount.path})
-    # A kv mount needs no routes, because the search derives the secret from each record's path (`search/parsing.py`).
+    # A kv mount needs no routes, because the search derives the secret from each record's path
+    # (`audit_logs/search/parsing.py`).
     if query.paths[0].endswith("*") or location.mount.engine_key in ("kv", "kv-v2"):
         return query
     forms = is_logged_as(view)

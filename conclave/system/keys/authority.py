@@ -203,7 +203,7 @@ class _Steps:
                 return
             if after is not None:
                 # An older release has stored secrets such as the authority's key without wrapping them with the root key
-                # (`member_secrets.py`). If the upgrade from it has ended just now, they are not wrapped yet.
+                # (`core/seal/member_secrets.py`). If the upgrade from it has ended just now, they are not wrapped yet.
                 wrap_secrets(view, self._vault.serving_keys())
                 store_secret(view, self._vault.serving_keys(), AUTHORITY_KEY, after)
             change_replacement(view, **fields)

@@ -69,7 +69,7 @@ def _owners_of(topics: Sequence[_Topic]) -> dict[str, _Topic]:
             other = routes.setdefault((declared.pattern, declared.operation), topic)
             if other is not topic:
                 raise TypeError(f"{topic.__name__}: {other.__name__} already serves {declared.pattern!r}")
-            # `handler_named` finds a method by its name alone, so no two topics may share a name. `before_init` names a
+            # A handler is found by its name alone, so no two topics may share a name. `before_init` names a
             # second handler, or is empty.
             for name in filter(None, (declared.handler_name, declared.before_init)):
                 other = owners.setdefault(name, topic)

@@ -4,11 +4,11 @@ It works on the same policies as `core/policy/acl.py` and takes the result from 
 
 The terms come from `core/policy/`:
 
-* A *grant* gives somebody one level of access at one path, beside their policies (`grants.py`). It arrives here as a `Policy`
-  whose `grant` is set. A *written* rule is one of an ordinary policy. A grant's rule is *stopped* where a written rule leaves
-  it without effect.
+* A *grant* gives somebody one level of access at one path, beside their policies (`core/policy/grants.py`). It arrives here
+  as a `Policy` whose `grant` is set. A *written* rule is one of an ordinary policy. A grant's rule is *stopped* where a
+  written rule leaves it without effect.
 * A *guard* is a rule that restricts: a `deny`, a condition on parameters or wrapping, or a *control group*, which demands an
-  approval. A guard also holds at the *other routes* that serve the same request (`other_routes.py`).
+  approval. A guard also holds at the *other routes* that serve the same request (`core/policy/other_routes.py`).
 * A `Covering` is the merged rules of one path, and has lost their lines. `_rules_in` finds the original rules again.
 
 Two names have nothing to do with such grants. `Explanation.grant` is a suggested policy text, and `Query.is_granted` marks a

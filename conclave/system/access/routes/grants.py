@@ -3,8 +3,8 @@
 A *grant* gives a *subject*, such as a person, an application or a group, one level of access at one path, beside its
 policies. The logic is in `system/access/grants/`, whose modules each handler first imports in a thread (`load_modules`).
 
-A client needs no policy rule for these routes themselves (`is_granted`). Instead, each handler uses `held.py` to require the
-rights for the same change by hand: for a grant, those to write a policy and to assign it.
+A client needs no policy rule for these routes themselves (`is_granted`). Instead, each handler uses `access/grants/held.py`
+to require the rights for the same change by hand: for a grant, those to write a policy and to assign it.
 """
 
 from collections.abc import Callable

@@ -17,8 +17,8 @@ report asks for. A position is usually the object's path. Other walks invent the
     sys/access/grants/<holder>        grants from release 0.6.0; then, after ":", the parts that the client cannot see
 
 A *holder* is a person, group, role or token with such a grant. An *incompatible* object is one that an earlier release
-accepted, but that this one rejects or reads differently. `reports.py` and `risks.py` in `sdk/engine/` explain how engines
-declare their objects.
+accepted, but that this one rejects or reads differently. `sdk/engine/reports.py` and `sdk/engine/risks.py` explain how
+engines declare their objects.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """Walks through the paths of records in sorted order and in short steps, for reports.
 
 The storage keeps names encrypted and unordered, so a directory has to be read whole before its first name is known. A small
-one is read and sorted here; a large one comes from the cache of `sorted_names.py`. That can take long, so a walk also yields
-None after a step without a result. At each yield, the caller can let other requests run.
+one is read and sorted here; a large one comes from the cache of `storage/barrier/sorted_names.py`. That can take long, so a
+walk also yields None after a step without a result. At each yield, the caller can let other requests run.
 
 The storage must be that of a reading transaction. Records may come and go during a walk.
 """

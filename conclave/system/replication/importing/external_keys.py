@@ -54,7 +54,8 @@ def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> No
 
 def _note_data_keys(namespace: NamespaceImport, table: KeyTable, config: str, key: str) -> None:
     # A seal may have used the same key, so Conclave refuses to decrypt values that look like an unseal key. When it encrypts
-    # such a value for a user, it adds a suffix (`seal_keys.py`). The old server's ciphertexts lack that suffix.
+    # such a value for a user, it adds a suffix (`lifecycle/external_keys/seal_keys.py`). The old server's ciphertexts lack
+    # that suffix.
     if any(mount.type == "transit" for mount in table.granted_mounts(config, key)):
         location = key_location(table.config(config).settings, table.key(config, key).settings)
         namespace.run.report.note(

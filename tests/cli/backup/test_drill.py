@@ -143,7 +143,9 @@ def test_an_automatic_seal_needs_its_block(backup, place, tmp_path):
 @pytest.mark.parametrize("step", ["system.backup.founding.portions_of", "server.drill.contents.paths_below"])
 def test_a_signal_removes_the_node(backup, keys, monkeypatch, step, number):
     real = pkgutil.resolve_name(f"conclave.{step}")
-    monkeypatch.setattr(f"conclave.{step}", lambda *given: signal.raise_signal(number) or real(*given))
+    monkeypatch.setattr(
+        f"conclave.{step}", lambda *given, **named: signal.raise_signal(number) or real(*given, **named)
+    )
 
     assert backup("drill", keys) == (130, "", "")
 

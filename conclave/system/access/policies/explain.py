@@ -405,7 +405,9 @@ def _suggested_policy(query: Query, acl: Acl, deciding: _Rules) -> str:
     new = _merged(path, _needed(query), kept)
     listings = _keeping_listings(query, acl, new)
     # The new rules never expire, so they would make a temporary right permanent.
-    if _has_expiry(kept) or (listings and _has_expiry(_deciding_listings(query, acl))):
+    if _has_expiry(kept):
+        return ""
+    if listings and not _can_repeat_listings(query, acl):
         return ""
     rules = [new, *listings]
     is_enough = _is_allowed(_compiled(query, [Policy("grant", tuple(rules))]), query)
@@ -447,10 +449,10 @@ def _at_directory(acl: Acl, path: str) -> frozenset[str]:
     return _AT_DIRECTORIES.intersection(acl.capabilities(path + "/"))
 
 
-def _deciding_listings(query: Query, acl: Acl) -> _Rules:
-    """Return the rules that decide about a listing of the request's path."""
+def _can_repeat_listings(query: Query, acl: Acl) -> bool:
+    """Tell whether capabilities alone say all that the rules for a listing of the request's path say."""
     deciding, _ = _ranked_rules(acl, msgspec.structs.replace(query, operation=Operation.LIST), refusing=None)
-    return deciding
+    return not _has_expiry(deciding) and all(rule.is_plain for _, rule in deciding)
 
 
 def _has_expiry(rules: _Rules) -> bool:

@@ -138,6 +138,10 @@ def test_no_rule_is_proposed_that_would_outlast_the_rule_that_it_repeats(text: s
     assert asked(text).grant == ""
 
 
+def test_no_rule_is_proposed_that_would_lift_a_condition_of_a_listing() -> None:
+    assert asked('path "secret/data/app/*" { capabilities = ["list"] min_wrapping_ttl = "10s" }').grant == ""
+
+
 def test_no_rule_is_proposed_that_would_outlast_the_policy_that_it_repeats() -> None:
     policy = structs.replace(parse_policy("p", 'path "kv/*" { capabilities = ["update"] }'), expires_ns=10)
 

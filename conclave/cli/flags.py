@@ -11,9 +11,9 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from conclave.client.errors import UsageError
-from conclave.client.spelling import did_you_mean
 from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.text import variable
+lazy from conclave.client.spelling import did_you_mean
 
 type Value = str | bool | int | list[str] | dict[str, str] | None
 

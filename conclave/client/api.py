@@ -16,7 +16,6 @@ from typing import IO, Any, Final
 from urllib.parse import quote, urlencode
 
 from conclave.client.connection import COPY_BYTES, Exchange, HttpRequest, Reply, Transport, base_url
-from conclave.client.dry_run import curl_command, policy_for
 from conclave.client.errors import (
     NEEDS_APPROVAL,
     Attempt,
@@ -32,9 +31,10 @@ from conclave.client.http_proxy import proxy_for
 from conclave.client.origin import check_origin, may_be_stream
 from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
 from conclave.client.settings import APPROVAL_REASON, NO_APPROVAL, Settings
-from conclave.client.tls import tls_context
 from conclave.formats.documents.json_text import compact_json
 from conclave.formats.text import printable
+lazy from conclave.client.dry_run import curl_command, policy_for
+lazy from conclave.client.tls import tls_context
 
 RETRY_WAIT_SECONDS: Final = 1.0
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})

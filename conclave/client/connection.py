@@ -21,8 +21,8 @@ lazy from base64 import b64encode
 
 from conclave.client.errors import NoResponse, ServerError, Unreachable
 from conclave.client.settings import Settings
-from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 from conclave.formats.text import printable
+lazy from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 
 RESPONSE_BYTES_MAX: Final = 64 << 20
 """The largest response that is read into memory: twice the largest request."""

@@ -30,13 +30,13 @@ from conclave.sdk.auth.token_fields import POLICIES_MAX
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.access.paths import Resolved, resolve
-from conclave.system.access.policies.explain import Explanation, Query, explain
 from conclave.system.access.routes.access import Access
 lazy from conclave.system.access.decisions import denial, query_for, rank_of
 lazy from conclave.system.access.holders import Holder, login_holder
 lazy from conclave.system.access.logins import Logins
 lazy from conclave.system.access.mistakes import likely_mistake, skipped_templates
 lazy from conclave.system.access.people import Person, find_person, person_of
+lazy from conclave.system.access.policies.explain import Explanation, Query, explain
 lazy from conclave.system.access.reader import Reader, context_in
 
 RULES_AT_ONCE_MAX: Final = 200
@@ -189,9 +189,14 @@ class _Client(NamedTuple):
     load_policies: Callable[[], AclInputs]
 
 
+# A tuple evaluates its annotations, so these aliases keep the import lazy.
+type _Explanation = Explanation
+type _Query = Query
+
+
 class _Result(NamedTuple):
-    explanation: Explanation
-    query: Query
+    explanation: _Explanation
+    query: _Query
     label: str
 
 

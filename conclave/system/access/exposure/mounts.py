@@ -174,8 +174,8 @@ def without_mount(row: Row) -> Left | None:
     """Return what may remain of a request whose mount has since been moved or removed; None if it gave nothing lasting."""
     # The row does not say where the mount's path ended, so the path within the mount may start after any slash.
     paths = [row.path[slash.end() :] for slash in re.finditer("/", row.path)]
-    # The type does not tell kv's version. A path such as "secret/metadata/db" is taken for version 2, where it shows no value.
-    # But "secret/config" counts, because that is a common name for a secret in version 1.
+    # The type does not tell kv's version. A path such as "secret/metadata/db" is taken for version 2, where it shows no
+    # value. But "secret/config" counts, because that is a common name for a secret in version 1.
     within_mount = row.path.partition("/")[2]
     is_without_values = within_mount != "config" and _WITHOUT_VALUES.match(within_mount) is not None
     is_secret = row.mount_type in ("kv", "generic") and not is_without_values

@@ -7,7 +7,6 @@ is `{"data/{path}": "read"}`, a grant on the folder `shop/` gets the capabilitie
 A grant can also demand an *approval*: the *controlled* operations then run only after somebody else has approved them.
 """
 
-import re
 from collections import defaultdict
 from typing import Final
 
@@ -17,8 +16,6 @@ from conclave.sdk.engine import PLACEHOLDER
 from conclave.sdk.engine.levels import Grantable
 
 LISTINGS: Final = frozenset({"list", "scan"})
-WILDCARD: Final = re.compile(r"(^|/)(\+|\.\.?)(/|$)|\*/?$|\+\*|\{\{|\}\}")
-"""What a rule does not take as text: a wildcard, a template, or a segment of dots."""
 
 
 def terms_of(kind: Grantable, name: str, level: str, *, has_approval: bool) -> Terms:

@@ -7,11 +7,14 @@ People type a path as for `kv get`, which need not be a path of the API. For exa
 of kv has a rule for `secret/data/app/db`.
 """
 
+import re
+from typing import Final
+
 from msgspec import Struct
 
 from conclave.audit_logs.search.spellings import path_of
 from conclave.core.context.targets import located
-from conclave.core.grants.levels import WILDCARD, terms_of
+from conclave.core.grants.levels import terms_of
 from conclave.core.grants.records import Terms
 from conclave.core.grants.store import Place
 from conclave.sdk.engine import PLACEHOLDER, compile_pattern
@@ -20,6 +23,9 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.system.access.changes import CHARACTERS_MAX, SEGMENTS_MAX
 from conclave.system.access.objects.routes import object_of
 from conclave.system.access.reader import Reader
+
+_WILDCARD: Final = re.compile(r"(^|/)(\+|\.\.?)(/|$)|\*/?$|\+\*|\{\{|\}\}")
+"""The parts of a path that a rule does not take as text: a wildcard, a template, or a segment of dots."""
 
 
 class Object(Struct, frozen=True):
@@ -50,7 +56,7 @@ def checked_path(typed: str) -> str:
         raise InvalidRequest(f"the path has at most {CHARACTERS_MAX // 2} characters and {SEGMENTS_MAX - 2} segments")
     if not path.isprintable():
         raise InvalidRequest(f"the path {path!r} has an invisible character")
-    if WILDCARD.search(path):
+    if _WILDCARD.search(path):
         raise InvalidRequest(f"{path!r} has a wildcard, a template or dots; name one secret, or a folder with a last /")
     return path
 

@@ -263,7 +263,9 @@ def test_a_new_mount_at_the_path_of_a_moved_one_proves_nothing(vault, dave):
     assert left(vault) == {"old/a": "not checked"}
 
 
-@pytest.mark.parametrize(("mount", "name"), [("old", "config"), ("old", "shop/metadata/x")])
+@pytest.mark.parametrize(
+    ("mount", "name"), [("old", "config"), ("old", "shop/metadata/x"), ("team/rotate", "db"), ("old", "delete/x")]
+)
 def test_a_secret_of_a_removed_mount_stays_with_a_name_that_version_2_has_too(vault, dave, mount, name):
     vault.mount("kv", mount)
     vault.write(f"{mount}/{name}", {"password": "pw"})

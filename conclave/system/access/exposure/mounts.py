@@ -50,6 +50,8 @@ _GONE: Final = "it is moved or deleted; replace it where it is used"
 _NOT_COMPARED: Final = "the values that they saw cannot be compared; replace what is secret, also where it is used"
 _WITHOUT_VALUES: Final = re.compile(r"config$|(?:(?:detailed-)?metadata|subkeys|(?:un)?delete|destroy|rotate)/")
 """The paths within a kv-v2 mount whose requests show no value of a secret, such as "metadata/shop/db"."""
+_ONLY_WRITTEN: Final = ("delete/", "undelete/", "destroy/", "rotate/")
+"""Those of these paths that kv-v2 serves no read of."""
 _GONE_VERSION: Final = 0
 """Among the versions that somebody has seen, it stands for those that are gone. Real versions start at 1."""
 _REWRAP: Final = "rotate the key, and rewrap its data"
@@ -178,6 +180,8 @@ def without_mount(row: Row) -> Left | None:
     # value. But "secret/config" counts, because that is a common name for a secret in version 1.
     within_mount = row.path.partition("/")[2]
     is_without_values = within_mount != "config" and _WITHOUT_VALUES.match(within_mount) is not None
+    if row.operation == "read" and within_mount.startswith(_ONLY_WRITTEN):
+        is_without_values = False  # The segment must belong to the mount's path, or to a secret's name.
     is_secret = row.mount_type in ("kv", "generic") and not is_without_values
     if not is_secret and not _may_be_credential(row, paths):
         return None
